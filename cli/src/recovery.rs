@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node::admin::{ExportedKey, KeyReports, WatermarkExport};
 use node::exit::{Exit, ExitError};
+use node::facts::NodeNames;
 use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
@@ -40,6 +41,7 @@ pub struct OldCluster {
     /// The Unix time of the newest backup.
     pub(crate) backed_up_at_s: u64,
     pub(crate) voters: BTreeMap<NodeId, Member>,
+    pub(crate) names: NodeNames,
     /// The nodes that could come back and sign, by cluster ID. This covers the lost cluster and any
     /// earlier clusters that it had replaced.
     pub lost: BTreeMap<ClusterId, LostCluster>,
@@ -81,6 +83,10 @@ impl OldCluster {
             id: newest.cluster_id.clone(),
             backed_up_at_s: newest.at_s,
             voters: newest.voters.clone(),
+            names: exports
+                .iter()
+                .flat_map(|export| export.names.clone())
+                .collect(),
             lost: lost_clusters(newest)?,
             surviving_disks,
             keys: BTreeMap::new(),

@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use rules::NodeId;
+use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
@@ -62,6 +63,9 @@ pub struct NodeDiagnostics {
     pub extra_authorized_keys: Vec<(PublicKeyHash, PublicKey)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invitation: Option<OpenInvitation>,
+    /// The names of a lost cluster's nodes, which the replicated state doesn't have.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub old_node_names: BTreeMap<Fingerprint, NodeName>,
 }
 
 /// An invitation whose join command can still be used.

@@ -6,7 +6,7 @@ use std::fmt;
 
 use rules::change::Sighting;
 use rules::member::{Fingerprint, Member};
-use rules::names::Address;
+use rules::names::{Address, NodeName};
 use rules::state::State;
 use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -175,6 +175,9 @@ pub struct OldNode {
     pub cluster_id: String,
     /// The node's ID in the lost cluster.
     pub id: NodeId,
+    /// The name that it had there, if a backup has preserved it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<NodeName>,
     /// The node's last known address.
     pub address: Address,
     pub fingerprint: Fingerprint,
@@ -217,6 +220,7 @@ impl OldNode {
         Self {
             cluster_id: cluster.to_string(),
             id,
+            name: None,
             address: member.address,
             fingerprint: member.fingerprint,
             runs: None,
@@ -234,15 +238,20 @@ impl OldNode {
     }
 
     pub fn problem(&self) -> Problem {
-        let Self { id, address, .. } = self;
+        let address = &self.address;
+        let name = match &self.name {
+            Some(name) => name.to_string(),
+            None => self.id.to_string(),
+        };
+
         if let Some(reason) = &self.runs {
             let diagnosis =
-                format!("Node {id} of the lost cluster is still running at {address} ({reason})");
+                format!("Node {name} of the lost cluster is still running at {address} ({reason})");
             return Problem::new(Code::OldNode, Severity::Stake, diagnosis)
                 .with_fix("It can double sign and get you slashed, so switch it off now.");
         }
 
-        let diagnosis = format!("Node {id} of the lost cluster could return at {address}");
+        let diagnosis = format!("Node {name} of the lost cluster could return at {address}");
         let fix = if self.has_no_order {
             "Keep it off even if its device is unplugged, because old nodes that return can \
              halt signing here.\n\

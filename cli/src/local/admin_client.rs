@@ -12,7 +12,7 @@ use node::admin::{
 use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use node::config::KeystoreConfig;
 use node::exit::ExitError;
-use node::facts::Roster;
+use node::facts::{NodeNames, Roster};
 use node::http_client;
 use node::peers::invitation::Invitation;
 use raft_store::replica::Committed;
@@ -95,6 +95,11 @@ impl AdminClient {
     /// Returns the nodes and the enabled keys.
     pub async fn roster(&self) -> Result<Roster> {
         self.send(self.http.get(url("/nodes"))).await
+    }
+
+    /// Tells the node what the nodes of a lost cluster were called.
+    pub(crate) async fn name_old_nodes(&self, names: &NodeNames) -> Result<()> {
+        self.post("/cluster/old-names", names).await
     }
 
     /// Records the result of a drill.

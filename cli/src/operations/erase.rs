@@ -27,13 +27,14 @@ use crate::local::user;
 use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
 
 /// The files in a data directory that `DataDir::erase` doesn't know about.
-const AUXILIARY_FILES: [&str; 9] = [
+const AUXILIARY_FILES: [&str; 10] = [
     "admin.sock",
     "drill.json",
     "invitation.json",
     "names.json",
     "other-signers.json",
     "rejected-pins",
+    "roles.json",
     "shared-keys.json",
     "shared-keys.lock",
     "stops.json",

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use node::admin::WatermarkExport;
 use node::exit::ExitError;
+use node::facts::load_names;
 use node::keys::threshold_keys::ThresholdKeys;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
@@ -20,7 +21,8 @@ use crate::{Result, recovery};
 pub(crate) fn export_disk(data_dir: &Path) -> Result<WatermarkExport> {
     user::become_owner_of(data_dir)?;
     // We don't have that node's configuration, so we can't locate a mirror of its rollback guard.
-    let export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
+    let mut export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
+    export.names = load_names(data_dir);
     Ok(export.with_threshold_records(&ThresholdKeys::load_from_data_dir(data_dir)?))
 }
 

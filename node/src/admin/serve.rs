@@ -32,7 +32,7 @@ use super::types::{AddressRequest, BootstrapResponse, CommandContext, KeyReports
 use super::watermarks::WatermarkExport;
 use super::{Admin, checks, key_reports, key_status};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
-use crate::facts::Roster;
+use crate::facts::{NodeNames, Roster};
 use crate::keys::PastFailures;
 use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
@@ -70,6 +70,7 @@ pub(crate) async fn serve(
         .route("/files/check", post(check_files))
         .route("/cluster/bootstrap", post(bootstrap))
         .route("/cluster/address", post(set_address))
+        .route("/cluster/old-names", post(name_old_nodes))
         .route("/keys", get(keys))
         .route("/watermarks", get(watermarks))
         .route("/keys/reload", post(reload))
@@ -198,6 +199,14 @@ async fn set_address(
     let records = admin.cluster.data_dir().peer_records();
     records.set_address(node, &address);
     Ok(Json(()))
+}
+
+async fn name_old_nodes(State(admin): State<Arc<Admin>>, Json(names): Json<NodeNames>) -> Json<()> {
+    // A follower may not have applied the recovery yet.
+    admin.catch_up(admin.cluster.request_timeout()).await;
+    let view = admin.cluster.view().borrow().clone();
+    admin.observer.remember_nodes(&view, names);
+    Json(())
 }
 
 async fn propose(

@@ -20,6 +20,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use super::Admin;
 use super::types::KeyPolicyReport;
 use crate::cluster::Cluster;
+use crate::facts::NodeNames;
 use crate::keys::threshold_keys::{SplitHistory, ThresholdKeys};
 
 /// The version of the export. A reader refuses a version that it does not know.
@@ -54,6 +55,9 @@ pub struct WatermarkExport {
     /// nodes are listed without a fingerprint, because their keys may be compromised.
     #[serde(default)]
     pub stopped_nodes: Vec<OldNode>,
+    /// The names of the voters and the old nodes, as far as they are known.
+    #[serde(default, skip_serializing_if = "NodeNames::is_empty")]
+    pub names: NodeNames,
 }
 
 /// A key with its policy and its high watermarks.
@@ -152,6 +156,7 @@ impl WatermarkExport {
             keys: keys.collect(),
             old_nodes: OldNode::unfenced(state),
             stopped_nodes: OldNode::fenced(state).chain(removed).collect(),
+            names: NodeNames::new(),
         }
     }
 
@@ -189,6 +194,7 @@ impl Admin {
     /// Exports the state of this node, if it is in a cluster.
     pub(super) fn export(&self, confirmed: bool) -> Option<WatermarkExport> {
         let mut export = WatermarkExport::from_cluster(&self.cluster, confirmed)?;
+        export.names = self.observer.node_names();
         for key in &mut export.keys {
             key.enrolled
                 .add_remembered_signatures(key.public_key_hash, &self.cluster);

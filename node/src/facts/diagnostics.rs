@@ -21,8 +21,6 @@ use crate::cluster::View;
 use crate::input::parse_untrusted_json;
 use crate::peers::invitation::Invitation;
 
-/// Stores the members' names, so that an unreachable node keeps its name across our restarts.
-const NAMES_FILE: &str = "names.json";
 /// Stores the drill history, together with the fingerprint of the node that it belongs to.
 const DRILL_FILE: &str = "drill.json";
 
@@ -42,7 +40,6 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 /// The diagnostic state that no other component owns.
 #[derive(Debug)]
 pub(crate) struct DiagnosticsState {
-    names: BTreeMap<Fingerprint, NodeName>,
     /// The clients that poll `/readyz`, which are normally load balancers.
     checks: BTreeMap<IpAddr, HealthChecks>,
     /// When Prometheus last scraped the metrics.
@@ -68,7 +65,6 @@ impl DiagnosticsState {
         };
 
         Self {
-            names: load(&dir.join(NAMES_FILE)).unwrap_or_default(),
             checks: BTreeMap::new(),
             scraped_at: None,
             invitation: None,
@@ -136,7 +132,7 @@ impl Observer {
         Ok(())
     }
 
-    /// Publishes this node's diagnostics, and remembers the names that its peers have published.
+    /// Publishes this node's diagnostics.
     pub(super) fn publish_diagnostics(&self, view: &View) {
         // A listener stays open when its address is removed from the host, but a new bind fails.
         let is_address_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
@@ -153,8 +149,6 @@ impl Observer {
         let diagnostics = self.own_diagnostics(view);
         self.cluster
             .update_hello_extensions(|extensions| extensions.diagnostics = Some(diagnostics));
-
-        self.store_names(view);
     }
 
     /// Returns this node's current diagnostics, or those that a peer last sent.
@@ -181,7 +175,7 @@ impl Observer {
         fingerprint: Fingerprint,
     ) -> Option<NodeName> {
         if *diagnostics == NodeDiagnostics::default() {
-            return self.diagnostics.lock().names.get(&fingerprint).cloned();
+            return self.remembered.lock().names.get(&fingerprint).cloned();
         }
         diagnostics.name.clone()
     }
@@ -216,6 +210,7 @@ impl Observer {
             .take(KEYS_MAX)
             .map(|(key, record)| (key, record.splits.newest))
             .collect();
+        let old_node_names = self.old_node_names();
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
@@ -242,6 +237,7 @@ impl Observer {
             faults,
             threshold_keys,
             full_keys,
+            old_node_names,
             extra_authorized_keys,
             // The keys for which this node has shares, but none from the newest split.
             keys_with_retired_shares: self.keyring.keys_with_retired_shares(),
@@ -256,29 +252,6 @@ impl Observer {
                 .filter(|(_, peer)| peer.rtt_exceeds(ROUND_TRIP_MAX))
                 .map(|(id, _)| *id)
                 .collect(),
-        }
-    }
-
-    fn store_names(&self, view: &View) {
-        // The member list is empty during startup, which must not erase the stored names.
-        if view.members.is_empty() {
-            return;
-        }
-
-        let mut names = BTreeMap::new();
-        for (id, member) in &view.members {
-            let diagnostics = self.diagnostics_of(view, *id).unwrap_or_default();
-            if let Some(name) = self.name_of(&diagnostics, member.fingerprint) {
-                names.insert(member.fingerprint, name);
-            }
-        }
-
-        let previous = std::mem::replace(&mut self.diagnostics.lock().names, names.clone());
-        if previous == names {
-            return;
-        }
-        if let Err(error) = store(&self.config.data_dir.join(NAMES_FILE), &names) {
-            tracing::warn!(%error, "cannot save the node names");
         }
     }
 }

@@ -13,6 +13,7 @@ mod keys;
 mod membership;
 mod record_files;
 mod records;
+mod remembered_nodes;
 mod roster;
 mod threshold_keys;
 
@@ -36,6 +37,8 @@ pub use self::host_report::HostReport;
 pub(crate) use self::keys::granted_watermarks;
 pub use self::membership::{Membership, SignedMembership};
 use self::record_files::RecordFiles;
+use self::remembered_nodes::RememberedNodes;
+pub use self::remembered_nodes::{NodeNames, load_names};
 pub use self::roster::{Roster, RosterKey, RosterNode};
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
@@ -57,6 +60,7 @@ pub(crate) struct Observer {
     pub(crate) witness: Witness,
     pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
     record_files: Mutex<RecordFiles>,
+    remembered: Mutex<RememberedNodes>,
     file_check_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -86,6 +90,7 @@ impl Observer {
             faults: Faults::default(),
             witness,
             record_files: Mutex::new(record_files),
+            remembered: Mutex::new(RememberedNodes::load(&config.data_dir)),
             file_check_lock: Arc::default(),
             diagnostics: Mutex::new(diagnostics),
         })
@@ -100,6 +105,7 @@ impl Observer {
             // Peers' diagnostics say how each threshold key is split. Store the newest splits.
             self.sync_threshold_keys(&view);
             self.publish_diagnostics(&view);
+            self.remember_nodes(&view, NodeNames::new());
             self.exchange_witness_records(&view, batch_number);
             if let Err(error) = self.save_records()
                 && failure_log.try_acquire()
@@ -244,6 +250,7 @@ impl Observer {
         };
         let call_error = peer.and_then(|peer| peer.call_error.as_ref());
         let facts = self.node_facts(view, id, &capabilities);
+        let is_voting_only = self.is_voting_only(view, id, member.fingerprint);
 
         NodeReport {
             id,
@@ -288,7 +295,8 @@ impl Observer {
                 .or_else(|| call_error.map(CallError::to_string)),
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
-            votes_only: capabilities.is_voting_only,
+            votes_only: is_voting_only == Some(true),
+            votes_only_known: is_voting_only.is_some(),
             drill_age_s: facts.diagnostics.drill.passed_at_s.map(seconds_since),
             drill_failed: facts.diagnostics.drill.failed,
             draining: capabilities.draining,

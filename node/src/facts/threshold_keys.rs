@@ -97,7 +97,10 @@ impl Observer {
             .unwrap_or_default();
 
         let mut nodes = self.cluster.old_nodes();
+        let names = self.node_names();
         for node in &mut nodes {
+            node.name = names.get(&node.fingerprint).cloned();
+
             let has_order = lost_clusters
                 .iter()
                 .any(|(id, lost)| id.to_string() == node.cluster_id && !lost.orders.is_empty());

@@ -47,6 +47,9 @@ pub struct NodeReport {
     /// Whether the node has no keystore.
     #[serde(default)]
     pub votes_only: bool,
+    /// Whether the node has ever reported `votes_only` to the observer.
+    #[serde(default)]
+    pub votes_only_known: bool,
     /// The time since the node last passed `quorate drill`.
     #[serde(default)]
     pub drill_age_s: Option<u64>,

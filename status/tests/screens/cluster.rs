@@ -127,6 +127,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             drill_age_s: None,
             device_keys: [].into(),
             votes_only: false,
+            votes_only_known: true,
             drill_failed: false,
             draining: false,
             power: Power::Unknown,

@@ -163,7 +163,7 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         If an old node ever starts again with its data, you can be slashed for double signing.
         Are the old nodes shut down, and will you erase their disks? (yes/no): «yes»
         Signing starts at level 8012472, in about 13 minutes.
-        1. Node 2 of the lost cluster ... 2. Node 3 ... forget 10.0.0.3:7101";
+        1. Node n2 of the lost cluster ... 2. Node n3 ... forget 10.0.0.3:7101";
     let setup = site
         .run(1, "setup")
         .play(no_quorum)
@@ -196,6 +196,12 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         .play(INVITE);
     assert!(!site.signs(4, 8_012_372));
     site.wait_for_output(4, "check", "quorate cluster forget 10.0.0.1:7101");
+
+    let forgotten = site.script(4, "cluster forget n1 --yes").unwrap();
+    assert!(
+        forgotten.contains(&site.expand("10.0.0.1:7101")),
+        "{forgotten}"
+    );
 }
 
 #[test]

@@ -210,7 +210,7 @@ fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
         0,
         "... (yes/no): «yes» All 3 nodes have joined, but the cluster needs your attention.
         Signing starts ... minutes.
-        1. Node 2 of the lost cluster ... forget 10.0.0.2:7101
+        1. Node n2 of the lost cluster ... forget 10.0.0.2:7101
         ... Monitoring pings are off until you fix the first 2 problems, ...",
     );
     site.sh(5, "grep '^octez_node.*10.0.0.10' node.toml")

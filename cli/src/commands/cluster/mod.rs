@@ -72,10 +72,10 @@ pub(super) enum Command {
     /// A recovered cluster reports each old node as a slashing risk, because it could come back and
     /// sign. Run this only after you have destroyed or erased the old node's disk.
     Forget {
-        /// Last known address of the old node
-        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
+        /// Name or last known address of the old node
+        #[arg(value_name = "NODE")]
         #[arg(required_unless_present = "all")]
-        address: Option<Address>,
+        address: Option<String>,
         /// Forget all old nodes
         #[arg(long, conflicts_with = "address")]
         all: bool,
@@ -111,7 +111,7 @@ impl Command {
                 address,
                 yes,
                 all: _,
-            } => forget_nodes(config_file, address.as_ref(), Prompt::new(yes)),
+            } => forget_nodes(config_file, address.as_deref(), Prompt::new(yes)),
             Self::Address { node, address } => set_address(config_file, &node, address),
         }
     }
@@ -201,7 +201,7 @@ fn show_status(config_file: &Path, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn forget_nodes(config_file: &Path, address: Option<&Address>, prompt: Prompt) -> Result<()> {
+fn forget_nodes(config_file: &Path, address: Option<&str>, prompt: Prompt) -> Result<()> {
     let forgotten = with_node(config_file, async |node| {
         forget::forget(&node, address, prompt).await
     })?;

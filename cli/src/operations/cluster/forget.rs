@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use node::exit::ExitError;
+use node::exit::{Exit, ExitError};
 use rules::command::OperatorCommand;
 use rules::lost_cluster::{FencingSignatures, LostCluster, LostNode};
 use rules::member::Member;
-use rules::names::Address;
+use rules::names::{Address, PEERS_PORT};
 use status::OldNode;
 use status::phrasing::join_with_and;
 
@@ -18,10 +18,10 @@ use crate::local::AdminClient;
 use crate::ui::Prompt;
 use crate::ui::prompt::singular_or_plural;
 
-/// Forgets the old node at an address, or all old nodes. Returns a phrase that describes them.
+/// Forgets the old node with this name or address, or all old nodes. Returns a phrase that describes them.
 pub(crate) async fn forget(
     node: &AdminClient,
-    address: Option<&Address>,
+    typed: Option<&str>,
     prompt: Prompt,
 ) -> Result<String> {
     let mut old_nodes = node.status().await?.facts.old_nodes;
@@ -29,14 +29,9 @@ pub(crate) async fn forget(
         return Err(ExitError::failed("there are no old nodes to forget"));
     }
 
-    if let Some(address) = address {
-        if !old_nodes.iter().any(|old| old.address == *address) {
-            return Err(ExitError::failed(format!(
-                "no old node is listed at {address}; the cluster is looking for {}",
-                describe(&old_nodes)
-            )));
-        }
-        old_nodes.retain(|old| old.address == *address);
+    if let Some(typed) = typed {
+        let address = resolve(&old_nodes, typed)?;
+        old_nodes.retain(|old| old.address == address);
     }
 
     for old in &old_nodes {
@@ -59,6 +54,34 @@ pub(crate) async fn forget(
         node.propose(mark_stopped(old)?).await?;
     }
     Ok(description)
+}
+
+/// Returns the address of the old node that the operator means.
+fn resolve(old_nodes: &[OldNode], typed: &str) -> Result<Address> {
+    let address = Address::parse_user_input(typed, PEERS_PORT);
+    if let Some(old) = old_nodes
+        .iter()
+        .find(|old| address.as_ref() == Ok(&old.address))
+    {
+        return Ok(old.address.clone());
+    }
+
+    let has_name = |old: &&OldNode| {
+        old.name
+            .as_ref()
+            .is_some_and(|name| name.eq_ignore_ascii_case(typed))
+    };
+    let named: Vec<_> = old_nodes.iter().filter(has_name).collect();
+    let problem = match (named.as_slice(), address) {
+        ([old], _) => return Ok(old.address.clone()),
+        ([], Err(error)) => return Err(ExitError::new(Exit::Config, error)),
+        ([], Ok(address)) => format!("no old node is listed at {address}"),
+        (_, _) => format!("several old nodes are called {typed}, so use an address"),
+    };
+    Err(ExitError::failed(format!(
+        "{problem}; the cluster is looking for {}",
+        describe(old_nodes)
+    )))
 }
 
 fn describe(old_nodes: &[OldNode]) -> String {

@@ -71,6 +71,8 @@ pub(super) async fn restore(
     }
 
     clearance.commit(node, commands).await?;
+    // The names only improve messages, and a node up to version 0.8.0 doesn't accept them.
+    node.name_old_nodes(&old.names).await.ok();
     Ok(results)
 }
 
