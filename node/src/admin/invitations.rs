@@ -92,6 +92,34 @@ impl InvitationState {
     }
 }
 
+/// What a machine says about itself in either of its requests.
+struct Applicant {
+    address: Address,
+    preferred_name: Option<NodeName>,
+    /// `None` until its node is running.
+    fingerprint: Option<Fingerprint>,
+    is_voting_only: bool,
+}
+
+impl From<JoinRequest> for Applicant {
+    fn from(request: JoinRequest) -> Self {
+        match request {
+            JoinRequest::Ask { address, name } => Self {
+                address,
+                preferred_name: name,
+                fingerprint: None,
+                is_voting_only: false,
+            },
+            JoinRequest::Arrive(node) => Self {
+                address: node.member.address,
+                preferred_name: Some(node.name),
+                fingerprint: Some(node.member.fingerprint),
+                is_voting_only: node.is_voting_only,
+            },
+        }
+    }
+}
+
 impl Admin {
     pub(super) fn invitation(&self) -> Option<Invitation> {
         lock_blocking(&self.invitation).unexpired()
@@ -134,17 +162,21 @@ impl Admin {
         Ok(())
     }
 
-    /// Answers a join request from a machine that is reachable at `address`.
+    /// Answers a join request from a machine that is known to be reachable.
     ///
-    /// With a `fingerprint`, the machine's node is running and takes one of the invitation's slots.
-    /// Without one, the request only reserves a name.
+    /// Once its node is running, it takes one of the invitation's slots. Until then, the request
+    /// only reserves a name.
     fn handle_join_request(
         &self,
         code: &InvitationCode,
-        address: Address,
-        preferred_name: Option<NodeName>,
-        fingerprint: Option<Fingerprint>,
+        applicant: Applicant,
     ) -> Result<JoinResponse, String> {
+        let Applicant {
+            address,
+            preferred_name,
+            fingerprint,
+            is_voting_only,
+        } = applicant;
         let status = self.observer.status();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut state = lock_blocking(&self.invitation);
@@ -176,15 +208,16 @@ impl Admin {
         admitted.admit(JoiningNode {
             name: name.clone(),
             member,
+            is_voting_only,
         })?;
         if fingerprint.is_some() {
             self.store_invitation(&mut state, Some(admitted.clone()))?;
             invitation = admitted;
         } else if state.reserved_names.len() < RESERVED_NAMES_MAX {
-            state.reserved_names.insert(address, name.clone());
+            state.reserved_names.insert(address.clone(), name.clone());
         }
 
-        self.join_response(name, invitation, &staying, &status)
+        self.join_response(name, &address, invitation, &staying, &status)
     }
 
     /// Describes the cluster and its settings to the machine that will be called `name`.
@@ -192,6 +225,7 @@ impl Admin {
     fn join_response(
         &self,
         name: NodeName,
+        address: &Address,
         invitation: Invitation,
         staying: &[&NodeReport],
         status: &Status,
@@ -211,6 +245,7 @@ impl Admin {
             .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled));
         Ok(JoinResponse {
             host: status.own_name().parse()?,
+            replaces_voting_only: replaces_voting_only(status, &invitation, &name, address),
             name,
             version: Version::current(),
             now_s: system_clock()().as_secs(),
@@ -268,8 +303,28 @@ impl Admin {
         if added.values().any(|node| node.status != NodeStatus::Voter) {
             return None;
         }
-        self.send_keys(&fingerprints, keys).await.ok()
+        self.send_keys(&invitation.key_recipients(), keys)
+            .await
+            .ok()
     }
+}
+
+/// Returns whether a new machine inherits the voting-only role. If the invitation replaces nodes
+/// with different roles, only a matching name or address shows whose place it takes.
+fn replaces_voting_only(
+    status: &Status,
+    invitation: &Invitation,
+    name: &str,
+    address: &Address,
+) -> bool {
+    let (voting_only, others): (Vec<_>, Vec<_>) = status
+        .nodes
+        .iter()
+        .filter(|node| invitation.replaces.contains(&node.id))
+        .partition(|node| node.votes_only);
+    voting_only
+        .iter()
+        .any(|node| others.is_empty() || node.name == name || node.address == *address)
 }
 
 fn check_not_member(
@@ -320,28 +375,28 @@ impl OperatorService for Admin {
         request: JoinRequest,
     ) -> BoxFuture<'static, Result<JoinResponse, Refusal>> {
         Box::pin(async move {
-            let (address, name, fingerprint) = match request {
-                JoinRequest::Ask { address, name } => (address, name, None),
-                JoinRequest::Arrive(JoiningNode { name, member }) => {
-                    (member.address, Some(name), Some(member.fingerprint))
-                }
-            };
+            let applicant = Applicant::from(request);
+            let Applicant {
+                address,
+                fingerprint,
+                ..
+            } = &applicant;
 
-            resolver::connect(&address, CONNECT_TIMEOUT)
+            resolver::connect(address, CONNECT_TIMEOUT)
                 .await
                 .map_err(|error| Refusal::Unreachable {
                     unreachable: error.to_string(),
                 })?;
             // The operator confirms nodes by address, so verify that the node at this address holds
             // the key that the request claims.
-            if fingerprint.is_some() && fetch_fingerprint(&address).await != fingerprint {
+            if fingerprint.is_some() && fetch_fingerprint(address).await != *fingerprint {
                 return Err(Refusal::Text(format!(
                     "a different node is listening at {address}; correct peers.address in \
                      node.toml"
                 )));
             }
 
-            self.handle_join_request(&code, address, name, fingerprint)
+            self.handle_join_request(&code, applicant)
                 .map_err(Refusal::Text)
         })
     }

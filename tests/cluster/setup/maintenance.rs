@@ -34,7 +34,7 @@ fn invite_and_join_replace_a_node() {
 
     let replaced = "
           n4 at 10.0.0.4 has connected
-        The new machine will receive your secret key and permanently replace n3.
+        n4 will receive your secret key. It will permanently replace n3.
         Is it yours? (yes/no): «yes»
         ... --heartbeat-url URL
         Fault tolerance: 1 node.

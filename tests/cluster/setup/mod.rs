@@ -18,6 +18,7 @@ mod site;
 mod terminal;
 mod threats;
 mod threshold_key;
+mod voting_only;
 
 use serde_json::json;
 use tezos::{Curve, SecretKey};
@@ -71,7 +72,7 @@ const INVITE: &str = "
 const CONFIRM_NODES: &str = "
       n2 at 10.0.0.2 has connected
       n3 at 10.0.0.3 has connected
-    These machines will receive your secret key. Are both of them yours? (yes/no):";
+    n2 and n3 will receive your secret key. Are both of them yours? (yes/no):";
 
 const READY: &str = "
     All 3 nodes are ready.

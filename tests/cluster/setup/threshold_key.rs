@@ -159,7 +159,7 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     );
     invite.exits_with(
         1,
-        "... (but no key share) ... (yes/no): «yes» ... never sent between nodes; ...",
+        "... (but no key share). ... (yes/no): «yes» ... never sent between nodes; ...",
     );
     assert!(site.signs_with(key, 4, 8_012_373));
     assert_eq!(site.key_file_count(4), 0);

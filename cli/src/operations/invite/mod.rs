@@ -4,6 +4,7 @@
 //! keys. This process only creates the invitation, confirms it and watches it, so an interrupted
 //! command can resume.
 
+mod access;
 pub(crate) mod wait;
 
 use std::collections::BTreeSet;
@@ -15,7 +16,6 @@ use raft_store::replica::system_clock;
 use rules::NodeId;
 use status::phrasing::join_with_and;
 use status::{NodeReport, Status};
-use tezos::PublicKeyHash;
 
 use super::cluster::checks::{check_responding, confirm_stranding};
 use super::key::enrolled;
@@ -95,7 +95,7 @@ impl Invite {
             machine.config()?.peers_address.without_default_port(),
             invitation.code
         );
-        let introduction = introduction(&replaced_nodes(&status, &invitation));
+        let introduction = introduction(&replaced_nodes(&status, &invitation.replaces));
         if self.prompt.assumes_yes() {
             output::paragraph(&format!("{introduction}\n"));
             output::line(&join_command);
@@ -146,6 +146,13 @@ impl Invite {
         confirm_stranding(status, &replaces, self.prompt)?;
 
         let keys = enrolled::enabled(machine).await?;
+        access::review(
+            status,
+            &replaced_nodes(status, &replaces),
+            &keys,
+            self.prompt,
+        )?;
+
         // A confirmation lists the keys that new nodes may receive. `--yes` gives it in advance.
         let confirmed = self.prompt.assumes_yes().then_some(keys);
         if let Some(pending) = pending
@@ -265,11 +272,11 @@ fn is_member(status: &Status, id: NodeId) -> bool {
     members(status).any(|node| node.id == id)
 }
 
-fn replaced_nodes<'a>(status: &'a Status, invitation: &Invitation) -> Vec<&'a NodeReport> {
+fn replaced_nodes<'a>(status: &'a Status, ids: &BTreeSet<NodeId>) -> Vec<&'a NodeReport> {
     status
         .nodes
         .iter()
-        .filter(|node| invitation.replaces.contains(&node.id))
+        .filter(|node| ids.contains(&node.id))
         .collect()
 }
 
@@ -296,22 +303,16 @@ async fn confirm(
     command: &str,
 ) -> Result<()> {
     let keys = enrolled::enabled(machine).await?;
-    let access = describe_access(machine, status, &keys).await?;
+    let access = access::describe(machine, status, &invitation.guests, &keys).await?;
     let replaced = join_with_and(
-        replaced_nodes(status, &invitation)
+        replaced_nodes(status, &invitation.replaces)
             .iter()
             .map(|node| &node.name),
     );
     let question = match invitation.replaces.len() {
-        0 => format!("\nThese machines will receive {access}. Are both of them yours?"),
-        1 => format!(
-            "\nThe new machine will receive {access} and permanently replace {replaced}. Is it \
-             yours?"
-        ),
-        _ => format!(
-            "\nThese machines will receive {access} and permanently replace {replaced}. Are they \
-             yours?"
-        ),
+        0 => format!("\n{access} Are both of them yours?"),
+        1 => format!("\n{access} It will permanently replace {replaced}. Is it yours?"),
+        _ => format!("\n{access} They will permanently replace {replaced}. Are they yours?"),
     };
 
     if !Prompt::interactive_only().ask_yes_no(&question)? {
@@ -336,30 +337,4 @@ async fn confirm(
         .admin_client()?
         .replace_invitation(Some(&invitation), Some(&confirmed))
         .await
-}
-
-/// Describes what the operator entrusts to a new node. Shares and keys in devices are never sent.
-async fn describe_access(
-    machine: &Machine,
-    status: &Status,
-    enabled: &[PublicKeyHash],
-) -> Result<&'static str> {
-    // The confirmation also covers keys that are stored now and enrolled later in the same `setup`.
-    let reports = machine.admin_client()?.keys().await?;
-    let has_stored_keys = reports
-        .keys
-        .iter()
-        .any(|key| key.loaded && !status.is_in_device(&key.public_key_hash));
-    let uses_devices = status.nodes.iter().any(|node| !node.device_keys.is_empty());
-
-    let keys_to_send = enabled
-        .iter()
-        .filter(|key| !status.shared_keys.contains(key) && !status.is_in_device(key))
-        .count();
-    Ok(match keys_to_send {
-        0 if uses_devices && !has_stored_keys => "a vote in the cluster",
-        0 if !enabled.is_empty() => "a vote in the cluster (but no key share)",
-        0 | 1 => "your secret key",
-        _ => "your secret keys",
-    })
 }

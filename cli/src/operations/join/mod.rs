@@ -148,13 +148,30 @@ impl Join {
         })
     }
 
+    /// Returns the value of `--signer`, or else the role that this node inherits.
+    fn signer(&self, response: &JoinResponse) -> Option<SignerChoice> {
+        let inherited = response
+            .replaces_voting_only
+            .then_some(SignerChoice::VotingOnly);
+        self.signer.clone().or(inherited)
+    }
+
     fn must_ask_about_device(&self, machine: &Machine, response: &JoinResponse) -> bool {
         !response.device_keys.is_empty()
-            && self.signer.is_none()
+            && self.signer(response).is_none()
             && machine.upstream_signers().is_empty()
     }
 
     fn check_signer_choice(&self, machine: &Machine, response: &JoinResponse) -> Result<()> {
+        if response.replaces_voting_only && self.signer.is_none() {
+            output::paragraph("This machine replaces a voting-only node, so it receives no keys.");
+        }
+        if matches!(self.signer(response), Some(SignerChoice::VotingOnly))
+            && machine.config_file.exists()
+        {
+            device::check_has_no_keys(machine)?;
+        }
+
         if self.must_ask_about_device(machine, response) && !prompt::has_terminal() {
             return Err(prompt::missing_options_error(
                 "--signer ADDRESS, or --signer none if this machine has no device",
@@ -194,7 +211,7 @@ impl Join {
     /// Prepares for the keys that can't simply be copied: those in devices, shares and HSMs.
     async fn connect_keystores(&self, machine: &Machine, response: &JoinResponse) -> Result<()> {
         let device_keys: Vec<_> = response.device_keys.iter().copied().collect();
-        if let Some(choice) = &self.signer {
+        if let Some(choice) = self.signer(response) {
             choice
                 .apply(machine, &device_keys, Prompt::AssumeYes)
                 .await?;
@@ -281,6 +298,7 @@ async fn register(
     let new_node = JoiningNode {
         name,
         member: spec.member(),
+        is_voting_only: machine.config()?.keystores.is_empty(),
     };
 
     let response = inviter

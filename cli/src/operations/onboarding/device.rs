@@ -287,19 +287,28 @@ fn unconfigured_keys(
     Ok(unconfigured)
 }
 
+/// Checks that the node can become voting-only without losing access to a key.
+pub(crate) fn check_has_no_keys(machine: &Machine) -> Result<()> {
+    let keystores = machine.config()?.keystores;
+    if keystores.is_empty() {
+        return Ok(());
+    }
+
+    let is_default = settings::has_only_default_keystore(machine)?;
+    if !is_default || secret_files(&keystores).next().is_some() {
+        return Err(ExitError::failed(format!(
+            "this node may have keys. To make it a voting-only node anyway, remove each \
+             [[keystore]] from {}, and restart it.",
+            machine.config_file.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Removes the empty keystore that `setup` or `join` created.
 pub(crate) async fn make_voting_only(machine: &Machine, prompt: Prompt) -> Result<()> {
-    let config = machine.config()?;
-    if !config.keystores.is_empty() {
-        let is_default = settings::has_only_default_keystore(machine)?;
-        if !is_default || secret_files(&config.keystores).next().is_some() {
-            return Err(ExitError::failed(format!(
-                "this node may have keys. To make it a voting-only node anyway, remove each \
-                 [[keystore]] from {}, and restart it.",
-                machine.config_file.display()
-            )));
-        }
-
+    check_has_no_keys(machine)?;
+    if !machine.config()?.keystores.is_empty() {
         reconfigure::confirm_restart(&machine.status().await?, prompt)?;
         settings::edit(machine, node_toml::remove_keystores)?;
         machine.restart().await?;

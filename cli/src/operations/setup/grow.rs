@@ -19,7 +19,7 @@ pub(super) async fn run(
     deferred: Option<PendingEnrollment<'_>>,
 ) -> Result<()> {
     let prompt = setup.add.prompt;
-    let mut new_nodes = Vec::new();
+    let mut new_key_holders = Vec::new();
     let mut failures = Vec::new();
 
     if machine.status().await?.nodes.len() == 1 {
@@ -38,7 +38,7 @@ pub(super) async fn run(
                 &[],
             );
         };
-        new_nodes = invitation.guests;
+        new_key_holders = invitation.key_recipients();
         failures = invitation.finished.unwrap_or_default();
     }
 
@@ -67,7 +67,7 @@ pub(super) async fn run(
         enrollment.enroll().await?;
 
         // The operator agreed earlier in this run that the new nodes would receive these keys.
-        confirmed_recipients.extend(new_nodes.iter().map(|node| node.member.fingerprint));
+        confirmed_recipients = new_key_holders;
     }
 
     let sent = if failures.is_empty() {

@@ -11,7 +11,7 @@ mod code;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
-use rules::member::Member;
+use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
 use serde::{Deserialize, Serialize};
 use status::OpenInvitation;
@@ -55,6 +55,15 @@ impl Invitation {
     /// Returns whether every node has registered and been confirmed, which invalidates the code.
     pub fn is_used(&self) -> bool {
         self.remaining_slots() == 0 && self.confirmed.is_some()
+    }
+
+    /// Returns the joining nodes that a confirmation allows to receive keys.
+    pub fn key_recipients(&self) -> Vec<Fingerprint> {
+        self.guests
+            .iter()
+            .filter(|node| !node.is_voting_only)
+            .map(|node| node.member.fingerprint)
+            .collect()
     }
 
     /// Describes the invitation for the status, unless it is used or has expired.
@@ -103,6 +112,9 @@ impl Invitation {
 pub struct JoiningNode {
     pub name: NodeName,
     pub member: Member,
+    /// Whether it has no keystore, and so must not be offered any key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_voting_only: bool,
 }
 
 impl JoiningNode {
@@ -149,6 +161,9 @@ pub struct JoinResponse {
     pub missing: usize,
     /// Whether the operator has confirmed the joining nodes.
     pub is_confirmed: bool,
+    /// Whether the joining node takes the place of a voting-only node.
+    #[serde(default)]
+    pub replaces_voting_only: bool,
     /// The `octez_node` setting to adopt.
     pub octez_node: Option<OctezNode>,
     /// Whether `octez_node` was withheld because it may contain a secret.
