@@ -110,9 +110,9 @@ impl Headline {
                     reason,
                 )
             }
-            first => Self {
+            Some(_) | None => Self {
                 last_signature_s: evidence.signature_within_minutes(5),
-                ..evidence.judge_activity(first)
+                ..evidence.judge_activity(problems)
             },
         }
     }
@@ -222,7 +222,7 @@ impl Evidence<'_> {
     }
 
     /// Chooses the headline when no problem is urgent. The worst news takes precedence.
-    fn judge_activity(&self, first_problem: Option<&Problem>) -> Headline {
+    fn judge_activity(&self, problems: &[Problem]) -> Headline {
         if let Some(key) = self.key_with(Activity::Stopped) {
             return Headline::new(Outlook::Bad, MISSING, &describe_attestation_gap(key));
         }
@@ -243,8 +243,14 @@ impl Evidence<'_> {
             return warning("your baker has missed recent attestations", &reason);
         }
 
-        match self.working_key() {
-            Some(key) => self.signing(key, first_problem),
+        if let Some(key) = self.working_key() {
+            return self.signing(key, problems.first());
+        }
+        match problems
+            .iter()
+            .find(|problem| problem.code == Code::Migrating)
+        {
+            Some(migration) => warning(NOT_YET, &migration.diagnosis),
             None => self.idle(),
         }
     }

@@ -99,6 +99,7 @@ labels! {
         NotAsked = "not_asked",
         CannotVote = "cannot_vote",
         NoBackup = "no_backup",
+        Migrating = "migrating",
         OpenInvitation = "open_invitation",
         NoAlert = "no_alert",
     }

@@ -37,7 +37,14 @@ pub(crate) async fn find_needed_keys(
     let lookups = clients
         .iter_mut()
         .filter(|client| client.has_baker() || !has_baker || client.is_recorded_in(connection))
-        .map(async |client| client.needed_keys = needed_by(client, roster, &in_use).await);
+        .map(async |client| {
+            let (in_cluster, elsewhere): (Vec<_>, Vec<_>) = needed_by(client, roster, &in_use)
+                .await
+                .into_iter()
+                .partition(|needed| roster.keys.iter().any(|key| key.key == needed.hash));
+            client.needed_keys = in_cluster;
+            client.needs_other_signer = !elsewhere.is_empty();
+        });
     join_all(lookups).await;
 }
 
@@ -75,11 +82,7 @@ async fn needed_by(
         client.can_sign_with(*address) && bakes_on_chain && !has_other_baker
     });
 
-    delegates
-        .into_values()
-        .flatten()
-        .filter(|needed| roster.keys.iter().any(|key| key.key == needed.hash))
-        .collect()
+    delegates.into_values().flatten().collect()
 }
 
 /// Asks the wallet's octez-node for the keys of each delegate that the wallet may bake for.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use rules::NodeId;
 use rules::change::{ChainViews, Intent};
 use rules::names::Address;
-use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
+use rules::state::{EnrolledKey, HighWatermark, KeyRole, Policy, SignatureMode, WatermarkState};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 
@@ -174,6 +174,12 @@ impl KeyPolicyReport {
             policy: key.policy.clone(),
             watermarks: watermarks.collect(),
         }
+    }
+
+    /// Returns whether this is a consensus or companion key that has signed nothing yet.
+    pub fn is_new_key(&self) -> bool {
+        self.policy.role != KeyRole::Baker
+            && self.watermarks.iter().all(|watermark| watermark.closed)
     }
 
     /// Fills in the signatures that an automatic key hasn't recorded. Its JSON says `recorded`, so

@@ -99,6 +99,7 @@ impl Sources<'_> {
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
             delegate: tally.and_then(|tally| self.delegate(tally)),
             unlisted_by: tally.and_then(|tally| tally.unlisted_by),
+            activation_level: tally.and_then(|tally| tally.activation_level),
             upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
         }
     }

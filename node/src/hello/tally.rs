@@ -68,6 +68,10 @@ pub(crate) struct Tally {
     /// 0.8.0 neither send nor keep this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unlisted_by: Option<PublicKeyHash>,
+    /// The first level of the cycle in which a pending key becomes active. Versions up to 0.8.0
+    /// neither send nor keep this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) activation_level: Option<Level>,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -146,6 +150,7 @@ impl Tally {
             miss_streak: MissStreak::default(),
             registration: None,
             unlisted_by: None,
+            activation_level: None,
             upcoming_protocol: None,
             recent_misses: RecentMisses::default(),
             is_stalled: false,

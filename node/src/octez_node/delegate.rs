@@ -29,6 +29,11 @@ impl CyclePosition {
 }
 
 #[derive(Deserialize)]
+struct Constants {
+    blocks_per_cycle: u32,
+}
+
+#[derive(Deserialize)]
 struct Participation {
     missed_levels: u32,
 }
@@ -53,6 +58,11 @@ impl OctezNode {
 
     pub(crate) async fn cycle_position(&self) -> Result<CyclePosition, OctezError> {
         self.get(&format!("{HEAD}/helpers/current_level")).await
+    }
+
+    pub(crate) async fn cycle_length(&self) -> Result<u32, OctezError> {
+        let constants: Constants = self.get(&format!("{HEAD}/context/constants")).await?;
+        Ok(constants.blocks_per_cycle)
     }
 
     /// Returns how many attestations a delegate has missed in the current cycle.

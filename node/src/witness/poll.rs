@@ -84,6 +84,7 @@ pub(super) struct Poll<'a> {
 #[derive(Default)]
 pub(super) struct SharedResponses {
     protocols: OnceCell<ScheduledProtocols>,
+    cycle_length: OnceCell<Option<u32>>,
     configured_keys: OnceCell<Option<Vec<DelegateKey>>>,
     attesters: Mutex<BTreeMap<Level, Option<Attesters>>>,
 }
@@ -131,10 +132,11 @@ impl Poll<'_> {
         }
         self.count_blocks(tally, key, cache).await;
 
-        if cache.minutes_to_refresh == 0 || needs_early_refresh(tally) {
+        if cache.minutes_to_refresh == 0 || needs_early_refresh(tally, key.hash) {
             cache.minutes_to_refresh = REFRESH_MINUTES;
             self.refresh_protocol(tally).await;
             self.refresh_delegate(tally).await;
+            tally.activation_level = self.activation_level(tally, key.hash).await;
         }
         true
     }
@@ -200,6 +202,17 @@ impl Poll<'_> {
         if let Ok(is_deactivated) = is_deactivated {
             delegate.is_deactivated = is_deactivated;
         }
+    }
+
+    async fn activation_level(&self, tally: &Tally, key: PublicKeyHash) -> Option<Level> {
+        let cycle = tally.registration.as_ref()?.activation_cycle(key)?;
+        let fetch = || async { self.node.cycle_length().await.ok() };
+        let cycle_length = (*self.shared.cycle_length.get_or_init(fetch).await)?;
+
+        let offset = cycle
+            .checked_sub(self.position.cycle)?
+            .checked_mul(cycle_length)?;
+        Level::new(self.position.cycle_start().checked_add(offset)?)
     }
 
     /// Finds the delegate that a key signs for, trying the cheapest sources first.
@@ -297,10 +310,13 @@ impl Poll<'_> {
 }
 
 /// A deactivated delegate is refreshed on every poll, so the operator soon sees that a fix worked.
-fn needs_early_refresh(tally: &Tally) -> bool {
+/// So is the delegate of a pending key, whose companion may be registered a moment after it.
+fn needs_early_refresh(tally: &Tally, key: PublicKeyHash) -> bool {
     match &tally.registration {
         Some(delegate) => {
-            delegate.is_deactivated || Some(delegate.address) != tally.delegate_address
+            delegate.is_deactivated
+                || delegate.activation_cycle(key).is_some()
+                || Some(delegate.address) != tally.delegate_address
         }
         None => tally.delegate_address.is_some(),
     }

@@ -4,10 +4,11 @@
 //! period* lasts until the chain reaches the key's *first level*, the lowest that it can sign. That
 //! wait gives the chain monitor time to detect another signer.
 
-use rules::state::Chains;
+use rules::state::{Chains, KeyRole};
 use tezos::{Kind, Level};
 
-use crate::phrasing::count_noun;
+use super::registration::delegates;
+use crate::phrasing::{count_noun, duration};
 use crate::{BLOCK_TIME_S, Facts, KeyFacts, Reason};
 
 /// The length of the observation period, plus a margin for a head that is a minute old.
@@ -23,8 +24,8 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     if !key.enabled {
         return None;
     }
-    if let Some(cycle) = key.activation_cycle() {
-        return Some(format!("becomes active in cycle {cycle}"));
+    if let Some(when) = describe_activation(facts, key) {
+        return Some(format!("becomes active {when}"));
     }
 
     let first = key.first_level?;
@@ -58,6 +59,24 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     };
     let minutes = count_noun(left_s.div_ceil(60).max(1), "minute");
     Some(format!("{notice}, in about {minutes}{remark}"))
+}
+
+/// Says when a pending key becomes active.
+pub(super) fn describe_activation(facts: &Facts, key: &KeyFacts) -> Option<String> {
+    // The chain monitor sees a companion key only in the delegate of its consensus key.
+    let cycle = if key.policy.role == KeyRole::Companion && key.last_signed.is_empty() {
+        delegates(facts, key).find_map(|delegate| delegate.activation_cycle(key.hash))?
+    } else {
+        key.activation_cycle()?
+    };
+
+    let mut when = format!("in cycle {cycle}");
+    if let Some((level, (head, _))) = key.activation_level.zip(key.head) {
+        let levels_left = u64::from(level.get().saturating_sub(head.get()));
+        let time_left = duration(levels_left.saturating_mul(BLOCK_TIME_S));
+        when.push_str(&format!(", at level {level}, in about {time_left}"));
+    }
+    Some(when)
 }
 
 /// Returns the best evidence of the chain's level, and its age in seconds.

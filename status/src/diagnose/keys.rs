@@ -6,7 +6,7 @@ use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
-use super::{attestations, delegate, refusals, registration};
+use super::{attestations, delegate, migration, refusals, registration};
 use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
@@ -53,6 +53,7 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
         }
     }
     problems.extend(needed);
+    problems.extend(migration::diagnose(facts));
 
     // Any problem so far could explain why nothing has been signed. The ones after this don't
     // stop baking, so they are reported in addition to a key's root cause.

@@ -63,7 +63,10 @@ pub fn diagnose_unused_companion(
     Some(problem.with_key(companion).with_fix(fix))
 }
 
-fn delegates<'a>(facts: &'a Facts, key: &KeyFacts) -> impl Iterator<Item = &'a Delegate> {
+pub(super) fn delegates<'a>(
+    facts: &'a Facts,
+    key: &KeyFacts,
+) -> impl Iterator<Item = &'a Delegate> {
     on_same_chain(facts, key).filter_map(|other| other.delegate.as_ref())
 }
 

@@ -59,6 +59,8 @@ pub struct KeyFacts {
     pub delegate: Option<Delegate>,
     /// The configured baker, if the chain doesn't list this key for it.
     pub unlisted_by: Option<PublicKeyHash>,
+    /// The level at which a pending key becomes active, if it is known.
+    pub activation_level: Option<Level>,
     /// The hash and first level of an upcoming protocol.
     pub upcoming_protocol: Option<(String, Level)>,
 }
@@ -110,12 +112,7 @@ impl KeyFacts {
             return None;
         }
 
-        let delegate = self.delegate.as_ref()?;
-        delegate
-            .keys
-            .iter()
-            .find(|key| key.hash == self.hash)?
-            .pending
+        self.delegate.as_ref()?.activation_cycle(self.hash)
     }
 
     /// Returns whether the key's last 27 attestations span at most 30 levels, not counting outages.
@@ -163,6 +160,11 @@ pub struct Delegate {
 }
 
 impl Delegate {
+    /// Returns the cycle in which a key becomes active, if it is pending.
+    pub fn activation_cycle(&self, hash: PublicKeyHash) -> Option<u32> {
+        self.keys.iter().find(|key| key.hash == hash)?.pending
+    }
+
     /// Returns whether this key is active. If the delegate's keys are unknown, any key might be.
     pub fn signs_with(&self, hash: PublicKeyHash) -> bool {
         self.keys.is_empty()

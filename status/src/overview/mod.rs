@@ -114,7 +114,9 @@ impl Overview {
                 problem.code,
                 Code::BakerSilent | Code::BakerBehind | Code::Balancer | Code::NotAsked
             );
-            let fix = if is_local {
+            let fix = if problem.code == Code::Migrating {
+                "Keep your current signer running. `quorate status` on a node shows the next step."
+            } else if is_local {
                 "Run `quorate check` on each baker host to find the cause."
             } else {
                 "Run `quorate status` on a node to see the fix."

@@ -76,6 +76,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
             is_deactivated: false,
         }),
         unlisted_by: None,
+        activation_level: None,
         upcoming_protocol: None,
     }
 }

@@ -84,6 +84,20 @@ fn rotate(facts: &mut Facts, registered: usize) {
     }
 }
 
+/// Like `rotate`, but the baker's current key is in another signer.
+fn migrate(facts: &mut Facts, registered: usize) {
+    rotate(facts, registered);
+    facts.enrolled.remove(&hash(0));
+
+    for key in facts.enrolled.values_mut() {
+        key.unlisted_by = (registered == 0).then(|| hash(5000));
+        key.activation_level = Some(level(HEAD + 30_000));
+    }
+    for node in &mut facts.nodes {
+        node.can_sign = facts.enrolled.keys().map(|key| (*key, true)).collect();
+    }
+}
+
 fn set_all(facts: &mut Facts, name: &str, value: &str) {
     for node in &mut facts.nodes {
         let settings = &mut node.facts.diagnostics.settings;
@@ -375,6 +389,15 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("new keys not registered", |facts| rotate(facts, 0)),
     ("companion key not registered", |facts| rotate(facts, 1)),
     ("new keys registered", |facts| rotate(facts, 2)),
+    ("migration before the registration", |facts| {
+        migrate(facts, 0)
+    }),
+    ("migration without the companion key", |facts| {
+        migrate(facts, 1)
+    }),
+    ("migration after the registration", |facts| {
+        migrate(facts, 2)
+    }),
     ("pending key", |facts| {
         silent(facts, 9000);
         the_key(facts).last_signed.clear();

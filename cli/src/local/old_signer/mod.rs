@@ -195,6 +195,8 @@ async fn probe_addresses<'a>(
             Ok(Probe::Harmless) => {}
             // `search` reports a signer without a wallet once, rather than once for each port.
             _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
+            // Its wallet would list a key whose device is unplugged, and `search` reads that next.
+            Ok(Probe::LacksKeys) if !is_named && owner.is_some_and(has_listed_keys) => {}
             Ok(Probe::LacksKeys) => {
                 detected_signers.push(DetectedSigner::ListensWithoutKey(address))
             }
@@ -202,6 +204,10 @@ async fn probe_addresses<'a>(
         }
     }
     detected_signers
+}
+
+fn has_listed_keys(signer: &Program) -> bool {
+    stored_keys(signer).is_some_and(|keys| !keys.is_empty())
 }
 
 fn is_detected(detected_signers: &[DetectedSigner<'_>], signer: &Program) -> bool {

@@ -27,7 +27,7 @@ use super::report::Report;
 use super::wallets::WalletCheck;
 use super::{
     attribution, authorization, baker_process, baker_settings, cluster, load_balancer, needed_keys,
-    remote_cluster,
+    remote_cluster, replaced_signer,
 };
 use crate::Result;
 use crate::baker_host::client::WalletClient;
@@ -205,6 +205,12 @@ pub(crate) async fn check(
         .any(|gap| Finding::not_inspected(gap).fails_check());
     if !(clients.is_empty() && has_failed) {
         bakers.run(report).await;
+    }
+    for client in clients
+        .iter()
+        .filter(|client| bakers.evidence.is_connected(client))
+    {
+        replaced_signer::check(report, inventory, client);
     }
     other_bakers::check_duplicates(report, &instances).await;
     other_bakers::check_hidden(report, inventory, bakers.intended_baker());

@@ -244,8 +244,22 @@ impl Cluster<'_> {
         let local_node = LocalNode::running(&self.config, &self.keys);
         // Unlike key activation, a check takes no old signer addresses from the operator.
         let named_signers = &[];
-        let detected_signers =
+        let mut detected_signers =
             old_signer::search(&programs, named_signers, &self.keys.enabled(), &local_node).await;
+        // The baker needs its previous signer for now, so advice to stop it needs evidence.
+        if self
+            .status
+            .problems()
+            .iter()
+            .any(|problem| problem.code == Code::Migrating)
+        {
+            detected_signers.retain(|signer| {
+                matches!(
+                    signer,
+                    DetectedSigner::ServesKey(..) | DetectedSigner::HasKeyInWallet(..)
+                )
+            });
+        }
 
         let scan = Scan::from_detected(&detected_signers, named_signers);
         for doubt in &scan.possible_signers {

@@ -117,6 +117,23 @@ impl Evidence<'_> {
             .any(|age_s| age_s <= AGE_S_MAX)
     }
 
+    /// Returns whether a running baker of this wallet is connected.
+    pub(super) fn is_connected(&self, client: &WalletClient<'_>) -> bool {
+        self.instances
+            .iter()
+            .filter(|instance| instance.client.wallet == client.wallet)
+            .any(|instance| matches!(self.verdict_on(instance), Verdict::Connected { .. }))
+    }
+
+    fn verdict_on(&self, instance: &BakerInstance<'_>) -> Verdict {
+        let evidence: Vec<_> = instance
+            .keys
+            .iter()
+            .filter_map(|key| attribution::for_instance(instance, self.instances, key, self.nodes))
+            .collect();
+        judge(state_of(instance, self.frontend), &evidence)
+    }
+
     fn check_instance(&self, report: &mut Report, instance: &BakerInstance<'_>) {
         let name = describe(Some(instance.program));
         if instance.keys.is_empty() {
@@ -126,12 +143,7 @@ impl Evidence<'_> {
             return;
         }
 
-        let evidence: Vec<_> = instance
-            .keys
-            .iter()
-            .filter_map(|key| attribution::for_instance(instance, self.instances, key, self.nodes))
-            .collect();
-        let verdict = judge(state_of(instance, self.frontend), &evidence);
+        let verdict = self.verdict_on(instance);
         let Verdict::Connected { age_s } = verdict else {
             report.extend(explain(verdict, &name, severity_if_idle(report)));
             return;
@@ -221,7 +233,10 @@ fn explain(verdict: Verdict, baker: &str, idle_severity: Severity) -> Option<Fin
             Severity::Nothing,
             "none of the wallet's keys in Quorate is an active consensus key",
         )
-        .with_command("Once one is active, run", "quorate check"),
+        .with_command(
+            "Keep your current signer running until one is, and then run",
+            "quorate check",
+        ),
         Verdict::WaitingForBaker => not_connected(
             LocalCode::BakerNotFound,
             idle_severity,

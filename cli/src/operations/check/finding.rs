@@ -46,6 +46,7 @@ pub(crate) enum LocalCode {
     DeviceExposed,
     DeviceUnprotected,
     OldSigner,
+    ReplacedSigner,
     UnknownSigner,
 
     // The load balancer

@@ -20,6 +20,7 @@ mod other_bakers;
 pub(crate) mod outage;
 pub(crate) mod ports;
 mod remote_cluster;
+mod replaced_signer;
 pub(crate) mod report;
 pub(crate) mod restart;
 pub(crate) mod signers;

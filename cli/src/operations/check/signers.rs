@@ -23,8 +23,8 @@ pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
             let finding = Finding::new(LocalCode::UnknownSigner, Severity::Nothing, diagnosis);
             return Some(with_stop_command(
                 finding,
-                detected,
-                "If it has your key, stop it permanently",
+                detected.program(),
+                "If it has a key that is also in Quorate, stop it permanently",
             ));
         }
         // These addresses denied having the keys, or gave no clear answer.
@@ -33,7 +33,7 @@ pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
 
     Some(with_stop_command(
         Finding::new(LocalCode::OldSigner, Severity::Stake, diagnosis),
-        detected,
+        detected.program(),
         "If a baker uses it too, you could be slashed. Remove the key from it, or stop it \
          permanently",
     ))
@@ -48,8 +48,12 @@ fn describe(signer: &Program) -> String {
     format!("The signer {} {state}", signer.name())
 }
 
-fn with_stop_command(finding: Finding, detected: &DetectedSigner<'_>, advice: &str) -> Finding {
-    match detected.program().map(stop_command) {
+pub(super) fn with_stop_command(
+    finding: Finding,
+    signer: Option<&Program>,
+    advice: &str,
+) -> Finding {
+    match signer.map(stop_command) {
         Some(Ok(command)) => finding.with_command(advice, command.text()),
         Some(Err(steps)) => finding.with_fix(format!("{advice}.\n{steps}")),
         None => finding.with_fix(format!("{advice}.")),

@@ -330,7 +330,7 @@ impl Connect {
         if roster.nodes.len() > 1 {
             output::eprint(
                 &Text::plain(
-                    "\nOnce your baker is attesting, test failover on each node in turn: ",
+                    "\nOnce Quorate is signing for your baker, test failover on each node in turn: ",
                 )
                 .then(Style::Command, "quorate drill"),
             );

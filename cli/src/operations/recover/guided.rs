@@ -147,6 +147,11 @@ pub(crate) async fn from_backups(
     preflight
         .check_other_clusters(&[keys.clone(), baker.hashes()].concat())
         .await?;
+
+    // During a migration to new keys, the active ones must stay in the previous signer.
+    if old.keys.values().all(|key| key.enrolled.is_new_key()) {
+        baker.keys.retain(|key| old.keys.contains_key(&key.hash));
+    }
     options
         .sources
         .store(machine, &mut baker, &old.enabled(), options.prompt)
