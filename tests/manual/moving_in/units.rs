@@ -332,6 +332,10 @@ async fn one_signing_key_does_not_vouch_for_a_key_that_was_imported_later() {
     enroll(&host, &second, "/srv/second");
     host.paste(&format!("runuser -u tezos -- octez-client --base-dir $WALLET import secret key second http://127.0.0.1:6732/{second}"));
     host.assert_fails("quorate connect", "started before its wallet last changed");
+
+    let output = host.paste("quorate connect --yes");
+    assert_contains_all(&output, &["systemctl restart octez-baker"]);
+    assert!(!host.paste("quorate connect --yes").contains("systemctl"));
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use node::facts::RosterKey;
+use node::facts::{Roster, RosterKey};
 use status::Severity;
 use status::phrasing::duration;
 
@@ -27,12 +27,13 @@ use super::attribution;
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
+use crate::baker_host::connection::Connection;
 use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Verdict, judge};
 use crate::baker_host::frontend::Frontend;
 use crate::baker_host::instances::BakerInstance;
-use crate::baker_host::nodes::HostReports;
+use crate::baker_host::nodes::{self, HostReports};
 use crate::local::octez::Program;
-use crate::local::wallets::Alias;
+use crate::local::wallets::{Alias, Wallet};
 
 /// A start script can import keys and then `exec` the baker, whose process is then slightly older
 /// than its wallet.
@@ -155,6 +156,28 @@ impl Evidence<'_> {
         ));
         report.extend(unloaded_pending_key(instance));
     }
+}
+
+/// Returns the wallets that would fail this check until their baker restarts.
+pub(crate) async fn wallets_awaiting_restart(
+    clients: &[WalletClient<'_>],
+    connection: &Connection,
+    roster: &Roster,
+) -> Vec<Wallet> {
+    let frontend = connection.frontend();
+    let instances = BakerInstance::all(clients, &frontend, &Vec::from_iter(&roster.keys));
+    let evidence = Evidence {
+        frontend: &frontend,
+        nodes: &nodes::host_reports(&connection.servers()).await,
+        instances: &instances,
+    };
+
+    instances
+        .iter()
+        .filter(|instance| !instance.keys.is_empty())
+        .filter(|instance| evidence.verdict_on(instance) == Verdict::NeedsRestart)
+        .map(|instance| instance.client.wallet.clone())
+        .collect()
 }
 
 fn describe(baker: Option<&Program>) -> String {

@@ -8,7 +8,7 @@ pub(crate) mod baker;
 mod baker_process;
 mod baker_settings;
 mod cluster;
-mod connected;
+pub(crate) mod connected;
 pub(crate) mod devices;
 pub(crate) mod finding;
 mod following;

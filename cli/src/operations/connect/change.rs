@@ -28,6 +28,7 @@ pub(super) struct Change<'a> {
     /// The aliases to import: those in `replaced`, and one for each key that the wallet lacks.
     pub(super) imports: Vec<AliasImport>,
     create_authorized_key: Option<ShellCommand>,
+    pub(super) restarts_bakers: bool,
 }
 
 /// A wallet entry to create or overwrite.
@@ -71,9 +72,20 @@ impl<'a> Change<'a> {
             target,
             url,
             replaced,
+            restarts_bakers: !imports.is_empty(),
             imports,
             create_authorized_key,
         }
+    }
+
+    /// Also restarts the bakers without an import, unless that must be left to the operator.
+    pub(super) fn restart_if_safe(&mut self, signers: &[DetectedSigner<'_>]) {
+        let revives_signer = self
+            .target
+            .client
+            .running_bakers()
+            .any(|baker| restart_dependency_advice(baker, signers).is_some());
+        self.restarts_bakers |= !revives_signer && self.obstacle().is_none();
     }
 
     pub(super) fn replaces_entries(&self) -> bool {
@@ -83,7 +95,7 @@ impl<'a> Change<'a> {
     /// Returns whether a baker will keep running with keys that it read before its wallet last
     /// changed, and so may still be using its old signer.
     pub(super) fn leaves_stale_baker(&self) -> bool {
-        self.imports.is_empty() && self.target.client.has_stale_baker()
+        !self.restarts_bakers && self.target.client.has_stale_baker()
     }
 
     pub(super) fn commands(&self) -> Vec<ShellCommand> {

@@ -31,11 +31,11 @@ use tezos::PublicKeyHash;
 
 use self::plan::Plan;
 use self::target::Target;
-use super::check::baker;
 use super::check::finding::{Finding, LocalCode};
 use super::check::load_balancer::{self, ManagedBy};
 use super::check::ports::{Reachability, firewall_rule};
 use super::check::report::{PassedChecks, Report};
+use super::check::{baker, connected};
 use crate::Result;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::connection::Connection;
@@ -229,8 +229,23 @@ impl Connect {
             let signers =
                 old_signer::search(&inventory.programs, &named_signers, &keys, &local_node).await;
 
+            // If nobody can confirm a restart, the final check asks for it instead.
+            let mut stale_wallets = Vec::new();
+            if self.prompt != Prompt::Unavailable {
+                stale_wallets =
+                    connected::wallets_awaiting_restart(&wallets.clients, &connection, roster)
+                        .await;
+            }
+
             let migrated_keys = wallets.migrated_keys(&keys);
-            let plan = Plan::new(&targets?, &frontend, &signers, migrated_keys).await;
+            let plan = Plan::new(
+                &targets?,
+                &frontend,
+                &signers,
+                migrated_keys,
+                &stale_wallets,
+            )
+            .await;
             drop(progress);
 
             if wallets.is_guess && !plan.changes.is_empty() {

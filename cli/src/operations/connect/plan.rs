@@ -53,11 +53,13 @@ impl Plan {
     ///
     /// `migrated_keys` are the keys that no baker here will request from an old signer afterward.
     /// That is all of the cluster's keys, or none if a baker outside `targets` might use them.
+    /// The bakers of `stale_wallets` need a restart even if their wallet stays as it is.
     pub(super) async fn new(
         targets: &[Target<'_>],
         frontend: &Frontend,
         signers: &[DetectedSigner<'_>],
         migrated_keys: &[PublicKeyHash],
+        stale_wallets: &[Wallet],
     ) -> Self {
         let mut plan = Self::default();
         // With no wallet to switch, all we could do is disable a signer that nothing replaces.
@@ -68,7 +70,10 @@ impl Plan {
         let mut automatic = Vec::new();
         let mut baker_needs_manual_steps = false;
         for target in targets {
-            let change = Change::new(target, frontend).await;
+            let mut change = Change::new(target, frontend).await;
+            if stale_wallets.contains(&target.client.wallet) {
+                change.restart_if_safe(signers);
+            }
             if target.has_baker_on_other_host() {
                 plan.notes.push(format!("\n{REDUNDANT_BAKERS_ADVICE}"));
             }
@@ -144,6 +149,8 @@ impl Plan {
             for import in &change.imports {
                 self.imported.push((client.wallet.clone(), import.clone()));
             }
+        }
+        if change.restarts_bakers {
             self.starts.extend(BTreeSet::from_iter(
                 client
                     .running_bakers()
