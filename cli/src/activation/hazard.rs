@@ -12,6 +12,8 @@ pub(crate) enum Hazard {
     /// A signer on this machine serves the key to others, or one named with `--old-signer` may
     /// still do so.
     OldSigner(String),
+    /// A signer on this machine has the key and isn't serving it now, but hasn't been disabled.
+    DormantSigner(String),
     /// Something listens where a signer would, but doesn't report the key.
     UnknownListener(String),
     /// A node at an address of the cluster being recovered still has the key.
@@ -62,7 +64,10 @@ impl Hazard {
     /// Returns the text for a command that stops because of this hazard.
     pub(super) fn refusal(&self) -> String {
         match self {
-            Self::OldSigner(_) | Self::UnknownListener(_) | Self::OldNodeRunning(_) => {
+            Self::OldSigner(_)
+            | Self::DormantSigner(_)
+            | Self::UnknownListener(_)
+            | Self::OldNodeRunning(_) => {
                 format!("no key was activated: {self}")
             }
             Self::CompetingCluster(_) | Self::ReportedRemoved(_) => {
@@ -103,9 +108,10 @@ impl Hazard {
 impl fmt::Display for Hazard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OldSigner(text) | Self::UnknownListener(text) | Self::OldNodeRunning(text) => {
-                f.write_str(text)
-            }
+            Self::OldSigner(text)
+            | Self::DormantSigner(text)
+            | Self::UnknownListener(text)
+            | Self::OldNodeRunning(text) => f.write_str(text),
             Self::CompetingCluster(rival) => rival.fmt(f),
             Self::ReportedRemoved(reporter) => write!(
                 f,

@@ -60,6 +60,8 @@ pub(crate) struct Preflight {
     named_signers: Vec<OldSigner>,
     old_cluster: Option<OldCluster>,
     acknowledged: Vec<Hazard>,
+    /// Whether the baker still needs a signer for other keys.
+    expects_other_signer: bool,
 }
 
 impl Preflight {
@@ -79,6 +81,7 @@ impl Preflight {
             named_signers: Vec::new(),
             old_cluster: None,
             acknowledged: Vec::new(),
+            expects_other_signer: false,
         })
     }
 
@@ -99,6 +102,13 @@ impl Preflight {
     /// Also requires these signers to be off, wherever they run.
     pub(crate) fn with_old_signers(mut self, signers: &[OldSigner]) -> Self {
         self.named_signers = signers.to_vec();
+        self
+    }
+
+    /// Reports another signer only if it is known to have one of the keys. Advice to stop any other
+    /// would stop the baker, which needs its current keys until the new ones are active.
+    pub(crate) const fn beside_current_signer(mut self) -> Self {
+        self.expects_other_signer = true;
         self
     }
 
@@ -265,6 +275,15 @@ impl Preflight {
         Ok(())
     }
 
+    /// Checks only for signers that will start again, before the operator vouches that none will.
+    pub(crate) async fn check_dormant_signers(&mut self, keys: &[PublicKeyHash]) -> Result<()> {
+        let node = LocalNode::running(&self.config, &self.node.keys().await?);
+        let mut hazards = self.signer_hazards(keys, &node).await;
+        hazards.retain(|hazard| matches!(hazard, Hazard::DormantSigner(_)));
+        self.resolve(hazards)?;
+        Ok(())
+    }
+
     /// Checks only for old signers, before a command starts a stopped node. Starting the node can
     /// restore the quorum, and with it the signing. Signatures on the chain mean nothing here, as
     /// they may be the cluster's own.
@@ -321,15 +340,18 @@ impl Preflight {
     async fn signer_hazards(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Vec<Hazard> {
         let _progress = Progress::start("Checking for other signers");
         let scan = old_signer::scan(&self.named_signers, keys, node).await;
-        let doubts = scan
-            .possible_signers
-            .into_iter()
-            .map(Hazard::UnknownListener);
-        scan.conflicting_signers
-            .into_iter()
-            .map(Hazard::OldSigner)
-            .chain(doubts)
-            .collect()
+
+        let mut hazards =
+            Vec::from_iter(scan.conflicting_signers.into_iter().map(Hazard::OldSigner));
+        hazards.extend(scan.dormant_signers.into_iter().map(Hazard::DormantSigner));
+        if !self.expects_other_signer {
+            hazards.extend(
+                scan.possible_signers
+                    .into_iter()
+                    .map(Hazard::UnknownListener),
+            );
+        }
+        hazards
     }
 
     async fn cluster_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>> {

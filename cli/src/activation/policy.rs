@@ -61,6 +61,10 @@ pub(super) const fn respond(
         // that the operator or the backup has named.
         (Hazard::OldSigner(_) | Hazard::OldNodeRunning(_), _, _) => Refuse,
 
+        // A script may disable that signer afterward, as `quorate connect` does.
+        (Hazard::DormantSigner(_), Guided, Operator::Present) => Confirm,
+        (Hazard::DormantSigner(_), _, _) => Warn,
+
         // Any program can listen on a port that signers commonly use.
         (Hazard::UnknownListener(_), _, _) => Warn,
 
@@ -121,6 +125,11 @@ mod tests {
                 Hazard::OldNodeRunning(String::new()),
                 [Refuse; 3],
                 [Refuse; 3],
+            ),
+            (
+                Hazard::DormantSigner(String::new()),
+                [Warn, Warn, Confirm],
+                [Warn; 3],
             ),
             (Hazard::UnknownListener(String::new()), [Warn; 3], [Warn; 3]),
             (

@@ -25,9 +25,10 @@ Examples:
 
 /// Set up the first node, or change a node's settings
 ///
-/// On a new machine, this writes node.toml, starts the node and its scheduled backups, and imports
-/// your baker's keys or connects to their HSM or hardware signer. It enrolls the keys once your old
-/// signer has stopped, prints a join command for two more machines, and sends them the keys after
+/// On a new machine, this writes node.toml, and starts the node and its scheduled backups. It
+/// offers to create new keys for your baker, which needs no downtime. Otherwise, it imports the
+/// current keys or connects to their HSM or hardware signer, and enrolls them once your old signer
+/// has stopped. It then prints a join command for two more machines, and sends them the keys after
 /// you confirm. Create a cluster on one machine only: two clusters with the same key can double
 /// sign.
 ///
@@ -54,7 +55,7 @@ pub(super) struct SetupArgs {
     ping: PingArgs,
     /// Create the cluster without enrolling a key
     ///
-    /// Use this if you plan to generate new keys, or to migrate a key with its watermarks.
+    /// Use this before `quorate key rotate` in a script, or to migrate a key with its watermarks.
     #[arg(long, conflicts_with_all = ["secret_key_file", "signer", "backup", "authorized_key"])]
     no_key: bool,
     /// Recover a lost cluster from watermark backups, or a directory that contains them

@@ -23,11 +23,10 @@ use crate::ui::{Progress, Style, Text, output};
 /// How long the nodes can take to tell each other about a change, such as a new key.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ends `quorate setup` for a cluster that has all its nodes.
-pub(crate) async fn show_ready(machine: &Machine) -> Result<()> {
-    let keys = enrolled::enabled(machine).await?;
+/// Ends `quorate setup` for a cluster that has all its nodes, and says when `keys` start signing.
+pub(crate) async fn show_ready(machine: &Machine, keys: &[PublicKeyHash]) -> Result<()> {
     let start = match machine.config()?.octez_node {
-        Some(octez_node) => describe_start(machine, &octez_node, &keys).await,
+        Some(octez_node) => describe_start(machine, &octez_node, keys).await,
         None => None,
     };
 

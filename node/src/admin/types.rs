@@ -110,6 +110,11 @@ impl KeyReports {
             .unwrap_or(&self.bakers)
     }
 
+    /// Returns whether this node has a key, or a share of it.
+    pub fn is_loaded(&self, key: PublicKeyHash) -> bool {
+        self.find(key).is_some_and(|report| report.loaded)
+    }
+
     /// Returns whether this node has a share of a key.
     #[must_use]
     pub fn has_share(&self, key: PublicKeyHash) -> bool {

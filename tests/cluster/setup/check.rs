@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::site::Site;
-use super::{BAKER, GREETING};
+use super::{BAKER, GREETING, IMPORT};
 
 #[test]
 fn check_lists_the_most_severe_problem_first_r24() {
@@ -143,6 +143,7 @@ fn an_interrupted_setup_has_one_next_step() {
     site.run(1, "setup")
         .play(GREETING)
         .play(BAKER)
+        .play(IMPORT)
         .play("... (hidden):")
         .press_ctrl_c();
 

@@ -68,6 +68,7 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
 
     let found = format!(
         "... [later]: «»
+        ... [new]: «import» ...
         Is the key in a device, such as TezSign or a Ledger, or behind Signatory? (yes/no): «yes»
           Found the key at {first}.
         Signer address (or none) [{first}]: «http://127.0.0.1:20090» 20090 is a well-known signer port, ... [{first}]: «»

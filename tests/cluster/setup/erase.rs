@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::site::{Site, UNATTENDED_SETUP};
-use super::{BAKER, GREETING, SECRET};
+use super::{BAKER, GREETING, IMPORT, SECRET};
 
 #[test]
 fn an_interrupted_setup_is_erased_and_begins_again() {
@@ -11,6 +11,7 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
     site.run(1, "setup")
         .play(GREETING)
         .play(BAKER)
+        .play(IMPORT)
         .play(SECRET)
         .play("... (edpk...):")
         .press_ctrl_c();

@@ -233,7 +233,8 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     let add = site.run(3, "key add").play(
-        "Address of your baker (tz...) [$BAKER]: «$OTHER» Consensus key: same as the manager key",
+        "Address of your baker (tz...) [$BAKER]: «$OTHER» Consensus key: same as the manager key
+        WARNING: $OTHER is your manager key, ... new-keys.md).",
     );
 
     // The cluster already has an `auto` key, so the downgrade note is not repeated.

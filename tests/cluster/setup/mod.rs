@@ -3,6 +3,7 @@
 //! The tests run commands on the simulated machines of a [`Site`] and compare their output with
 //! transcripts. See [`Terminal::play`] for the transcript syntax.
 
+mod automation;
 mod check;
 mod connect;
 mod devices;
@@ -10,6 +11,7 @@ mod drill;
 mod erase;
 mod input;
 mod maintenance;
+mod new_keys;
 mod no_quorum;
 mod preflight;
 mod rotation;
@@ -40,6 +42,10 @@ const BAKER: &str = "
     To receive alerts, create a check at healthchecks.io with a period of 1 minute and a
     grace time of 5 minutes. It will alert you if Quorate stops pinging it.
     Ping URL [later]: «»";
+
+const IMPORT: &str = "
+    There are two ways ... Which way? [new]: «import»
+    WARNING: $BAKER is your manager key, ... new-keys.md).";
 
 const SECRET: &str = "
     Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
@@ -92,8 +98,18 @@ const INVALID_INVITATION: &str =
     "quorate: ... no longer valid. On 10.0.0.1, run `quorate invite` ...";
 
 fn setup_until_invitation(site: &Site) -> Terminal {
-    site.run(1, "setup")
-        .play(&[GREETING, BAKER, SECRET, AUTHORIZED_KEY, ENROLL, INVITE].concat())
+    site.run(1, "setup").play(
+        &[
+            GREETING,
+            BAKER,
+            IMPORT,
+            SECRET,
+            AUTHORIZED_KEY,
+            ENROLL,
+            INVITE,
+        ]
+        .concat(),
+    )
 }
 
 fn join_both(site: &Site, join_command: &str) {
@@ -125,7 +141,10 @@ fn three_commands_make_a_cluster() {
     setup.play(CONFIRM_NODES).play("«yes»").exits_with(0, READY);
 
     // Both commands are safe to repeat.
-    site.run(1, "setup").exits_with(0, READY);
+    site.run(1, "setup").exits_with(
+        0,
+        "All 3 nodes are ready. ... Fault tolerance: 1 node. Status page: *",
+    );
     let keys = site.script(1, "key list --json").unwrap();
     assert!(keys.contains(r#""auto_signatures":"#), "{keys}");
     site.run(2, &join_command).exits_with(
@@ -175,6 +194,8 @@ fn invalid_answer_repeats_only_its_own_prompt() {
         ... [later]: «hc-ping.com/1»
           expected a single http:// or https:// URL; ...
         Ping URL [later]: «»
+        ... [new]: «yes» Type new or import.
+        Which way? [new]: «Import» ... new-keys.md).
         Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
         Your baker's secret key (hidden): «$OTHER_SECRET»
           This secret key belongs to $OTHER.
@@ -192,6 +213,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
     let setup = site
         .run(1, "setup")
         .play("Your baker is $BAKER. Consensus key: same as the manager key")
+        .play(IMPORT)
         .play(SECRET)
         .play(AUTHORIZED_KEY)
         .play(ENROLL)
@@ -244,6 +266,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
         &[
             GREETING,
             BAKER,
+            IMPORT,
             SECRET,
             AUTHORIZED_KEY,
             OTHER_SIGNER,
@@ -280,7 +303,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         .run(2, "setup --address 10.0.0.2 --name n1")
         .play("... 10.0.0.2.");
     second
-        .play(&[BAKER, SECRET, AUTHORIZED_KEY, OTHER_SIGNER, INVITE].concat())
+        .play(&[BAKER, IMPORT, SECRET, AUTHORIZED_KEY, OTHER_SIGNER, INVITE].concat())
         .press_ctrl_c();
 
     site.fails_with(3, UNATTENDED_SETUP, "Another signer is using");
@@ -336,6 +359,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
           Consensus key: $KEY
           Companion key: $COMPANION
         ... [later]: «»
+        ... [new]: «import»
         The secret key of $KEY is in $DIR/1/.tezos-client. Use it? (yes/no): «yes»
         Password for the key: «open»
           The key matches.
@@ -372,6 +396,7 @@ fn copyable_key_is_transferred_between_hsms() {
         .run(1, "setup")
         .play(GREETING)
         .play(BAKER)
+        .play(IMPORT)
         .play("... (hidden): «» ... (yes/no): «no»")
         .play(&hsm(9));
     setup

@@ -121,6 +121,11 @@ impl Site {
             .stub(&self.expand(path), self.expand(&response.to_string()));
     }
 
+    /// Counts the requests to the mock octez-node whose path ends with this segment.
+    pub(super) fn request_count(&self, last_segment: &str) -> u64 {
+        self.octez_node.requests(last_segment)
+    }
+
     pub(super) fn advance_chain(&self, levels: u32) {
         self.octez_node.facts().level += levels;
     }

@@ -102,7 +102,7 @@ fn script_without_authorized_key_disables_authentication_with_a_warning() {
     let site = Site::new();
     let earlier = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY", "");
 
-    let warning = "... WARNING: Request authentication is off: ...";
+    let warning = "... matches. WARNING: Request authentication is off: ...";
     site.run(1, &format!("{earlier} >line"))
         .exits_with(0, warning);
     assert_eq!(site.unauthenticated_status(8_012_371), "200");

@@ -57,8 +57,10 @@ pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be
     /// ruled out.
     pub(crate) conflicting_signers: Vec<String>,
-    /// Listeners that could be signers but don't report any of the keys, signer programs that have
-    /// or may have a key but weren't seen serving it, and whatever couldn't be inspected.
+    /// Signers that have a key and weren't seen serving it, but are running or will start again.
+    pub(crate) dormant_signers: Vec<String>,
+    /// Listeners that could be signers but don't report any of the keys, signers whose keys are
+    /// unknown, and whatever couldn't be inspected.
     pub(crate) possible_signers: Vec<String>,
 }
 
@@ -269,6 +271,7 @@ impl Scan {
         named: &[OldSigner],
     ) -> Self {
         let mut conflicting_signers = Vec::new();
+        let mut dormant_signers = Vec::new();
         let mut possible_signers = Vec::new();
         for detected in detected_signers {
             match detected {
@@ -292,8 +295,12 @@ impl Scan {
                      signer whose device is unplugged, stop it"
                 )),
                 DetectedSigner::HasKeyInWallet(signer, key) => {
-                    possible_signers.push(format!(
-                        "the signer {} has {key}, and has not been stopped permanently",
+                    let how = match stop_command(signer) {
+                        Ok(command) => format!(". To do so, run `{}`", command.text()),
+                        Err(_) => String::new(),
+                    };
+                    dormant_signers.push(format!(
+                        "the signer {} has {key}, and has not been stopped permanently{how}",
                         signer.name()
                     ));
                 }
@@ -313,6 +320,7 @@ impl Scan {
         }
         Self {
             conflicting_signers,
+            dormant_signers,
             possible_signers,
         }
     }

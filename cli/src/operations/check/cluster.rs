@@ -262,7 +262,7 @@ impl Cluster<'_> {
         }
 
         let scan = Scan::from_detected(&detected_signers, named_signers);
-        for doubt in &scan.possible_signers {
+        for doubt in scan.dormant_signers.iter().chain(&scan.possible_signers) {
             report.note(format!("Note: {doubt}."));
         }
         let finding = match scan.conflicting_signers.first() {

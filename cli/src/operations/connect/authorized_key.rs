@@ -16,7 +16,7 @@ use crate::baker_host::inventory::HostInventory;
 use crate::local::wallets::AUTHORIZED_KEY_ALIAS;
 use crate::ui::{Progress, Prompt, output};
 
-/// Creates the key unless the wallet already has it, and prints its public key.
+/// Finds the baker's wallet, and prints the public key of its authorized key.
 pub(crate) async fn run(
     inventory: &HostInventory,
     base_dir: Option<&Path>,
@@ -36,14 +36,19 @@ pub(crate) async fn run(
         .filter(|client| client.unrunnable_reason.is_none());
     let client = from_host.as_ref().unwrap_or(client);
 
-    create_if_missing(client, prompt).await?;
-    let key = public_key(client)?;
+    let key = obtain(client, prompt).await?;
     output::paragraph(&format!(
         "The public key of {AUTHORIZED_KEY_ALIAS} in {} is:",
         client.wallet.dir.display()
     ));
     output::line(&key.to_string());
     Ok(())
+}
+
+/// Creates the key unless the wallet already has it, and returns its public key.
+pub(crate) async fn obtain(client: &WalletClient<'_>, prompt: Prompt) -> Result<PublicKey> {
+    create_if_missing(client, prompt).await?;
+    public_key(client)
 }
 
 async fn create_if_missing(client: &WalletClient<'_>, prompt: Prompt) -> Result<()> {

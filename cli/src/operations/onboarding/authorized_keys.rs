@@ -16,8 +16,10 @@ use tezos::PublicKey;
 
 use super::baker::Baker;
 use crate::Result;
+use crate::baker_host::client::WalletClient;
+use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
-use crate::operations::{next_steps, parse};
+use crate::operations::{connect, next_steps, parse};
 use crate::ui::{Prompt, output, prompt};
 
 const UNAUTHENTICATED: &str =
@@ -33,6 +35,7 @@ const UNAUTHENTICATED: &str =
 /// `predecessor` is the policy of a baking key that is already enabled for this same baker,
 /// normally its active consensus key.
 pub(super) async fn infer(
+    machine: &Machine,
     reports: &KeyReports,
     baker: &Baker,
     predecessor: Option<&Policy>,
@@ -61,7 +64,10 @@ pub(super) async fn infer(
     // key. After that, authentication is already on or off, and turning it on here would lock out
     // the bakers that have no authorized key.
     if prompt.is_attended() && keys.is_empty() && enrolled.is_empty() {
-        keys.extend(ask(baker).await?);
+        match offer_local_wallet(machine, prompt).await? {
+            Some(key) => keys.push(key),
+            None => keys.extend(ask(baker).await?),
+        }
     }
 
     // A predecessor says exactly who bakes for this baker, even if its list is empty, and the other
@@ -163,6 +169,33 @@ async fn ask_instead_of_inheriting(
 
     output::paragraph(&format!("\n{reason}"));
     ask(baker).await
+}
+
+/// Spares the operator a second terminal if this node is also the baker host.
+async fn offer_local_wallet(machine: &Machine, prompt: Prompt) -> Result<Option<PublicKey>> {
+    // A node with its own `--config` is often a trial, which must leave the real baker alone.
+    if !machine.uses_standard_paths() {
+        return Ok(None);
+    }
+
+    let inventory = connect::collect_inventory(machine);
+    let clients = inventory.clients();
+    let client = match WalletClient::only_baker(&clients) {
+        Ok(client) if client.has_baker() && client.unrunnable_reason.is_none() => client,
+        Ok(_) | Err(_) => return Ok(None),
+    };
+
+    let question = format!(
+        "\nTo keep anyone else from requesting signatures, your baker authenticates with an \
+         authorized key. Is {} its wallet?",
+        client.wallet.dir.display()
+    );
+    if !prompt.ask_yes_no(&question)? {
+        return Ok(None);
+    }
+    connect::authorized_key::obtain(client, prompt)
+        .await
+        .map(Some)
 }
 
 /// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.

@@ -50,6 +50,8 @@ pub(crate) struct PendingEnrollment<'a> {
     octez_node: OctezNode,
     /// The baker, with only the keys to enroll.
     baker: Baker,
+    /// Whether the keys have yet to be registered, and so won't sign for days.
+    has_new_keys: bool,
     /// The policies of this baker's keys that are already enabled, which the new keys inherit from.
     /// Consensus keys come before companion keys, and active ones before pending ones.
     predecessors: Vec<Policy>,
@@ -84,6 +86,7 @@ impl<'a> PendingEnrollment<'a> {
             machine,
             octez_node,
             baker,
+            has_new_keys: false,
             predecessors,
             authorized_keys: Vec::new(),
             preflight,
@@ -94,6 +97,8 @@ impl<'a> PendingEnrollment<'a> {
     /// Switches to keys that the chain doesn't list yet. The caller must store them.
     pub(super) fn with_new_keys(mut self, keys: Vec<DelegateKey>) -> Self {
         self.baker.keys = keys;
+        self.has_new_keys = true;
+        self.preflight = self.preflight.beside_current_signer();
         self
     }
 
@@ -104,10 +109,27 @@ impl<'a> PendingEnrollment<'a> {
     /// Obtains the secret keys, after checking that no other cluster is using them.
     pub(super) async fn store_keys(&mut self, sources: &KeySources) -> Result<()> {
         self.preflight.check_other_clusters(&self.hashes()).await?;
+        if sources.signer.is_none() {
+            self.warn_about_manager_key().await?;
+        }
+
         let backup_keys = [];
         sources
             .store(self.machine, &mut self.baker, &backup_keys, self.prompt)
             .await
+    }
+
+    async fn warn_about_manager_key(&self) -> Result<()> {
+        let manager = self.baker.address;
+        let reports = self.machine.admin_client()?.keys().await?;
+        if self.hashes().contains(&manager) && !reports.is_loaded(manager) {
+            output::danger(&format!(
+                "{manager} is your manager key, which controls all your funds and can never be \
+                 replaced. If you import it, anyone who steals or breaks into a node can take \
+                 them. To keep it off the nodes, bake with new keys instead (see new-keys.md)."
+            ));
+        }
+        Ok(())
     }
 
     /// `given` has the values of `--authorized-key`. An explicit `none` is a `None` entry, which
@@ -119,7 +141,14 @@ impl<'a> PendingEnrollment<'a> {
         let reports = self.machine.admin_client()?.keys().await?;
         self.authorized_keys = if given.is_empty() {
             let predecessor = self.predecessors.first();
-            authorized_keys::infer(&reports, &self.baker, predecessor, self.prompt).await?
+            authorized_keys::infer(
+                self.machine,
+                &reports,
+                &self.baker,
+                predecessor,
+                self.prompt,
+            )
+            .await?
         } else {
             given.iter().flatten().cloned().collect()
         };
@@ -150,6 +179,7 @@ impl<'a> PendingEnrollment<'a> {
     /// Returns whether both the chain and the operator say that the old signer has stopped.
     pub(crate) async fn ask_if_old_signer_has_stopped(&mut self) -> Result<bool> {
         let Some(signature) = self.preflight.signature_to_wait_for(&self.hashes()).await? else {
+            self.preflight.check_dormant_signers(&self.hashes()).await?;
             return self.prompt.ask_yes_no(self.question());
         };
 
@@ -182,6 +212,7 @@ impl<'a> PendingEnrollment<'a> {
         if self.prompt.is_attended() {
             terminal::discard_input();
         }
+        self.preflight.check_dormant_signers(&self.hashes()).await?;
         self.prompt.require(
             self.question(),
             "the key was not enrolled. Once the old signer is disabled, run this command again.",
@@ -230,7 +261,8 @@ impl<'a> PendingEnrollment<'a> {
         }
 
         clearance.commit(&node, commands).await?;
-        next_steps::finish_enrollment(self.machine, &self.octez_node, &hashes).await
+        let starting_soon: &[_] = if self.has_new_keys { &[] } else { &hashes };
+        next_steps::finish_enrollment(self.machine, &self.octez_node, starting_soon).await
     }
 
     /// Builds a new key's policy from the defaults for its role, the settings that it inherits from

@@ -9,6 +9,7 @@ use std::path::{self, Path, PathBuf};
 
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
+use node::octez_node::OctezNode;
 use raft_store::disk;
 use rules::state::KeyRole;
 use serde_json::json;
@@ -18,6 +19,7 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
+use super::register::{self, ROLES};
 use super::{add, chain, secrets, send};
 use crate::Result;
 use crate::local::machine::Machine;
@@ -25,14 +27,7 @@ use crate::local::user;
 use crate::operations::key::chosen_password::{self, Purpose};
 use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
-use crate::operations::next_steps;
-use crate::ui::{Progress, Prompt, Style, Text, output};
-
-/// The new keys, in the order in which they are registered.
-const ROLES: [(&str, KeyRole); 2] = [
-    ("companion", KeyRole::Companion),
-    ("consensus", KeyRole::Consensus),
-];
+use crate::ui::{Prompt, output};
 
 /// Where the new keys are, and whose keys they replace.
 pub(crate) struct Rotate {
@@ -71,6 +66,24 @@ impl Rotate {
             Baker::choose(&octez_node, self.baker.or(machine.config()?.baker), None).await?;
         let manager = baker.address;
 
+        let new_keys = self.enroll(machine, octez_node, baker).await?;
+
+        // The operator must not register a key that has no failover, so we show the next steps only
+        // once every node has the keys.
+        let finish = async {
+            send::send_and_report(machine, self.prompt).await?;
+            register::show_steps(machine, manager, &new_keys).await
+        };
+        finish.await.map_err(|error| self.with_resume_advice(error))
+    }
+
+    /// Saves, stores and enrolls the new keys on this node, and returns them.
+    pub(crate) async fn enroll(
+        &self,
+        machine: &Machine,
+        octez_node: OctezNode,
+        baker: Baker,
+    ) -> Result<Vec<PublicKeyHash>> {
         let new_keys = self.read_or_generate_keys(machine)?;
         let reports = machine.admin_client()?.keys().await?;
         if let Some(reason) = objection(&new_keys, &baker, &reports) {
@@ -105,17 +118,21 @@ impl Rotate {
                 machine.admin_client()?.reload().await?;
                 enrollment.enroll().await
             };
-            enroll.await.map_err(with_resume_advice)?;
+            enroll
+                .await
+                .map_err(|error| self.with_resume_advice(error))?;
         }
+        Ok(new_keys.iter().map(|new| new.key.hash).collect())
+    }
 
-        // The operator must not register a key that has no failover, so we show the next steps only
-        // once every node has the keys.
-        send::send_and_report(machine, self.prompt)
-            .await
-            .map_err(with_resume_advice)?;
-        show_next_steps(machine, manager, &new_keys, &reports)
-            .await
-            .map_err(with_resume_advice)
+    /// Once the keys are saved, generating another pair would leave the first one half enrolled.
+    fn with_resume_advice(&self, mut error: ExitError) -> ExitError {
+        error.message.push_str(&format!(
+            "\nThen run this command again with the keys in {} (without `--generate`), to see the \
+             next steps.",
+            self.wallet.display()
+        ));
+        error
     }
 
     fn read_or_generate_keys(&self, machine: &Machine) -> Result<Vec<NewKey>> {
@@ -216,14 +233,6 @@ impl Rotate {
     }
 }
 
-/// Once the keys are saved, generating another pair would leave the first one half enrolled.
-fn with_resume_advice(mut error: ExitError) -> ExitError {
-    error
-        .message
-        .push_str("\nThen run this command again, without `--generate`, to see the next steps.");
-    error
-}
-
 /// Identifies the file system on which a directory is, or would be created.
 fn device_of(dir: &Path) -> Option<u64> {
     path::absolute(dir)
@@ -289,57 +298,4 @@ fn objection_to_key(
         return Some("is already enrolled with a different role");
     }
     None
-}
-
-async fn show_next_steps(
-    machine: &Machine,
-    manager: PublicKeyHash,
-    new_keys: &[NewKey],
-    reports: &KeyReports,
-) -> Result<()> {
-    let hashes: Vec<_> = new_keys.iter().map(|new| new.key.hash).collect();
-    next_steps::show_connect(machine, "Now", &hashes)?;
-    output::paragraph("\nIf you run two bakers, do that on both hosts.");
-
-    let operations = "update_consensus_key,update_companion_key";
-    let holds_manager_key = reports.enabled().contains(&manager);
-    if holds_manager_key {
-        output::paragraph("\nQuorate holds your manager key. To let it register keys, run here:\n");
-        print_command(&format!(
-            "quorate key edit {manager} --add-operation {operations}"
-        ));
-    }
-
-    output::paragraph(
-        "\nThen register the keys in the same cycle, from the wallet with your manager key:\n",
-    );
-    for NewKey { name, key, secret } in new_keys {
-        // We give the public key rather than an alias, for which Octez stores whichever key a node
-        // has sent.
-        let mut command = format!(
-            "octez-client set {name} key for {manager} to text:unencrypted:{}",
-            secret.public_key()
-        );
-        if key.hash.curve() == Curve::Bls12_381 {
-            let _progress = Progress::start("Creating the proof of possession");
-            let proof = machine.admin_client()?.prove_possession(key.hash).await?;
-            command.push_str(&format!(" --{name}-key-pop {proof}"));
-        }
-        print_command(&command);
-    }
-
-    if holds_manager_key {
-        output::paragraph(
-            "\nFinally, revoke that permission, because an attacker on the baker host could use it \
-             to take your tez:\n",
-        );
-        print_command(&format!(
-            "quorate key edit {manager} --remove-operation {operations}"
-        ));
-    }
-    Ok(())
-}
-
-fn print_command(command: &str) {
-    output::print(&Text::new(Style::Command, format!("    {command}")));
 }

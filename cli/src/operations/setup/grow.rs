@@ -1,12 +1,15 @@
 //! Grows a single node into a cluster of three, and sends the keys to any node that lacks them.
 
 use node::exit::ExitError;
+use status::Status;
 use status::phrasing::join_with_and;
 
+use super::new_keys::Migration;
 use super::options::Setup;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::invite::Invite;
+use crate::operations::key::enrolled;
 use crate::operations::next_steps;
 use crate::operations::onboarding::enrollment::PendingEnrollment;
 use crate::operations::onboarding::send;
@@ -22,7 +25,8 @@ pub(super) async fn run(
     let mut new_key_holders = Vec::new();
     let mut failures = Vec::new();
 
-    if machine.status().await?.nodes.len() == 1 {
+    let is_growing = machine.status().await?.nodes.len() == 1;
+    if is_growing {
         let invite = Invite {
             // There are no nodes to replace.
             nodes: Vec::new(),
@@ -75,13 +79,29 @@ pub(super) async fn run(
     } else {
         Err(ExitError::failed(failures.join("\n")))
     };
-    if sent.is_ok() {
-        next_steps::show_ready(machine).await?;
+
+    // Scripts get the registration commands from `quorate key rotate`.
+    if prompt.is_attended()
+        && let Some(migration) = Migration::detect(machine).await?
+    {
+        // The operator must not register a key that has no failover.
+        sent?;
+        next_steps::show_ready(machine, &[]).await?;
+        return migration.show_steps(machine).await;
     }
 
+    if sent.is_ok() {
+        next_steps::show_ready(machine, &enrolled::enabled(machine).await?).await?;
+    }
     // The baker can connect even if some nodes didn't receive the keys.
-    next_steps::show_connect(machine, when_to_connect(setup, "Now"), &[])?;
+    if is_growing || !is_baker_connected(&status) {
+        next_steps::show_connect(machine, when_to_connect(setup, "Now"), &[])?;
+    }
     sent
+}
+
+fn is_baker_connected(status: &Status) -> bool {
+    status.signing.last_signature_s.is_some() || status.keys.iter().any(|key| key.attestations > 0)
 }
 
 /// A baker can't use a cluster that has no key yet.

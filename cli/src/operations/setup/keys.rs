@@ -7,6 +7,7 @@ use node::exit::ExitError;
 use rules::state::{KeyRole, Policy};
 
 use super::first_run::Answers;
+use super::new_keys;
 use super::options::{Goal, Setup};
 use crate::Result;
 use crate::local::machine::Machine;
@@ -64,6 +65,11 @@ pub(super) async fn enroll_or_defer<'a>(
     };
     if let Some(old) = old_cluster {
         guided::from_backups(machine, &setup.add, &old, &octez_node, baker).await?;
+        return Ok(None);
+    }
+
+    if new_keys::is_chosen(&setup.add, &baker, &reports, &status).await? {
+        new_keys::enroll(machine, &setup.add, octez_node, baker).await?;
         return Ok(None);
     }
 

@@ -3,7 +3,7 @@
 //! 1. Write `node.toml` (`first_run`), or update it (`changes`).
 //! 2. Start or create the node (`start`).
 //! 3. If the node has no quorum, look for the cause (`quorum`), and recover as a last resort.
-//! 4. Enroll the baker's keys (`keys`).
+//! 4. Enroll the baker's keys (`keys`), or create new ones (`new_keys`).
 //! 5. Add the other nodes (`grow`).
 //!
 //! This is safe to interrupt, because each run inspects the machine and does only what is missing.
@@ -13,6 +13,7 @@ mod changes;
 mod first_run;
 mod grow;
 mod keys;
+mod new_keys;
 mod options;
 mod quorum;
 mod start;

@@ -1,0 +1,168 @@
+//! The recommended way to migrate: bake with new keys, and leave the current ones where they are.
+//!
+//! This is a key rotation whose steps are spread over the setup. The keys are enrolled before the
+//! other nodes join, and the commands that register them come last.
+
+use std::path::PathBuf;
+
+use node::admin::{KeyPolicyReport, KeyReports};
+use node::exit::ExitError;
+use node::input::expand_path_argument;
+use node::octez_node::OctezNode;
+use status::Status;
+use tezos::PublicKeyHash;
+
+use crate::Result;
+use crate::local::machine::Machine;
+use crate::local::user;
+use crate::operations::onboarding::add::Add;
+use crate::operations::onboarding::baker::Baker;
+use crate::operations::onboarding::register;
+use crate::operations::onboarding::rotate::Rotate;
+use crate::operations::{next_steps, with_progress};
+use crate::ui::{output, prompt};
+
+const ROUTES: &str = "
+There are two ways to move your baker to Quorate:
+
+new (recommended)
+  Create new consensus and companion keys. Your current signer keeps baking until they become \
+  active, two to three days after you register them. No key is ever in two signers, and your \
+  manager key stays where it is.
+
+import
+  Use your current keys, from a file, an HSM or hardware signers. You can finish today, but you \
+  will miss about 40 levels, and you can be slashed if the old signer ever runs again. \
+  Choose this if you have no working signer now.
+";
+
+/// Asks whether to create new keys, unless the operator has already chosen the current ones.
+pub(super) async fn is_chosen(
+    options: &Add,
+    baker: &Baker,
+    reports: &KeyReports,
+    status: &Status,
+) -> Result<bool> {
+    let sources = &options.sources;
+    let has_source = !sources.secret_key_files.is_empty() || sources.signer.is_some();
+    let has_stored_key = baker.keys.iter().any(|key| reports.is_loaded(key.hash));
+    // This machine should probably join that cluster, as the preflight check will explain.
+    let has_other_cluster = status
+        .rivals
+        .iter()
+        .any(|rival| baker.hashes().contains(&rival.key));
+    if !options.prompt.is_attended() || has_source || has_stored_key || has_other_cluster {
+        return Ok(false);
+    }
+
+    output::paragraph(ROUTES);
+    let parse = async |answer: &str| match answer.to_lowercase().as_str() {
+        "new" => Ok(true),
+        "import" => Ok(false),
+        _ => Err(ExitError::failed("Type new or import.")),
+    };
+    prompt::ask("Which way?", Some("new".to_owned()), "--no-key", parse).await
+}
+
+pub(super) async fn enroll(
+    machine: &Machine,
+    options: &Add,
+    octez_node: OctezNode,
+    baker: Baker,
+) -> Result<()> {
+    output::paragraph(
+        "\nBackups contain no keys, so Quorate saves an encrypted copy of the new ones for you to \
+         keep offline. Choose a directory on removable storage, such as /media/usb/new-keys.",
+    );
+    let wallet = prompt::ask("Directory for the copy", None, "--no-key", async |text| {
+        parse_directory(text)
+    })
+    .await?;
+
+    // An interrupted run may have saved the keys already.
+    let has_keys = wallet.join("secret_keys").exists();
+    if has_keys {
+        prompt::remark("Using the keys that are already there.");
+    }
+
+    let rotate = Rotate {
+        wallet,
+        generate: !has_keys,
+        baker: Some(baker.address),
+        octez_node: options.octez_node.clone(),
+        password_file: options.sources.password_file.clone(),
+        authorized_key: options.authorized_keys.clone(),
+        prompt: options.prompt,
+    };
+    rotate.enroll(machine, octez_node, baker).await?;
+    Ok(())
+}
+
+fn parse_directory(text: &str) -> Result<PathBuf> {
+    let dir = expand_path_argument(text).map_err(ExitError::failed)?;
+    user::check_links(&dir)?;
+    if !dir.is_absolute() || dir.is_file() {
+        return Err(ExitError::failed("Type the full path of a directory."));
+    }
+    Ok(dir)
+}
+
+/// A cluster whose keys have never signed, and aren't active yet.
+pub(super) struct Migration {
+    manager: PublicKeyHash,
+    unregistered: Vec<PublicKeyHash>,
+}
+
+impl Migration {
+    /// Reads the state from the node and the chain, so that a repeated setup shows the same steps.
+    pub(super) async fn detect(machine: &Machine) -> Result<Option<Self>> {
+        let config = machine.config()?;
+        let Some((manager, octez_node)) = config.baker.zip(config.octez_node) else {
+            return Ok(None);
+        };
+
+        let reports = machine.admin_client()?.keys().await?;
+        let mut keys = reports.enabled();
+        let are_unused = keys
+            .iter()
+            .filter_map(|key| reports.enrolled(*key))
+            .all(KeyPolicyReport::is_new_key);
+        // `quorate key split` prints the proof of a threshold key, which no node can make.
+        if keys.is_empty() || !are_unused || keys.iter().any(|key| reports.has_share(*key)) {
+            return Ok(None);
+        }
+
+        let registered =
+            with_progress("Querying octez-node", octez_node.delegate_keys(manager)).await?;
+        if registered
+            .iter()
+            .any(|key| key.pending.is_none() && keys.contains(&key.hash))
+        {
+            return Ok(None);
+        }
+
+        keys.retain(|hash| registered.iter().all(|key| key.hash != *hash));
+        Ok(Some(Self {
+            manager,
+            unregistered: keys,
+        }))
+    }
+
+    pub(super) async fn show_steps(&self, machine: &Machine) -> Result<()> {
+        if self.unregistered.is_empty() {
+            next_steps::show_connect(
+                machine,
+                "Your keys are registered. If you haven't yet,",
+                &[],
+            )?;
+        } else {
+            register::show_steps(machine, self.manager, &self.unregistered).await?;
+        }
+
+        output::paragraph(
+            "\nKeep your current signer running until the new keys are active. `quorate status` \
+             shows when that will be.",
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Tests `quorate setup` with new keys, while the previous signer keeps attesting.
+//! `make test-install` follows this route across a cycle boundary.
+
+use serde_json::{Value, json};
+
+use super::site::Site;
+use super::terminal::Terminal;
+use super::{AUTHORIZED_KEY, BAKER, GREETING, INVITE, join_both};
+
+const REMAINING_STEPS: &str = "
+    All 3 nodes are ready. ... Fault tolerance: 1 node.
+    Now connect your baker. On the baker host, run as root:
+        quorate connect * --key * --key *
+    ... octez-client set companion key for $BAKER to * --companion-key-pop *
+        octez-client set consensus key for $BAKER to * --consensus-key-pop *
+    Keep your current signer running ...";
+
+fn setup_until_invitation(site: &Site) -> Terminal {
+    site.set_attested(true);
+    let choice = "
+        ... new (recommended) ... Which way? [new]: «»
+        ... copy: «yes» Type the full path of a directory.
+        Directory for the copy: «$DIR/usb» warning: ... afterward.";
+    let save = "
+        This enrolls ... (yes/no): «yes»
+        Choose a password for the new keys: «correct horse battery»
+        Repeat the password: «correct horse battery»
+        Saved the new keys ... password.";
+    site.run(1, "setup")
+        .play(&[GREETING, BAKER, choice, AUTHORIZED_KEY, save, INVITE].concat())
+}
+
+fn register(site: &Site, role: &str, active: &Value) {
+    let export: Value =
+        serde_json::from_str(&site.script(1, "watermarks export").unwrap()).unwrap();
+    let mut keys = export["keys"].as_array().unwrap().iter();
+    let key = keys.find(|key| key["role"] == role).unwrap();
+
+    let pending = json!([{ "cycle": 559, "pkh": key["public_key_hash"] }]);
+    site.stub_rpc(
+        &format!("$BAKER/{role}_key"),
+        &json!({ "active": active, "pendings": pending }),
+    );
+}
+
+#[test]
+fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
+    let site = Site::new();
+    let setup = setup_until_invitation(&site);
+    join_both(&site, &setup.join_command());
+    setup
+        .play("... (yes/no): «yes»")
+        .exits_with(0, REMAINING_STEPS);
+
+    assert_eq!(
+        [1, 2, 3].map(|machine| site.key_file_count(machine)),
+        [2; 3]
+    );
+    assert!(
+        !site.signs(1, 8_012_371),
+        "the manager key must stay where it is"
+    );
+    site.run(2, "setup").exits_with(0, REMAINING_STEPS);
+
+    register(&site, "companion", &Value::Null);
+    site.run(1, "setup").exits_with(
+        0,
+        "... octez-client set consensus key for $BAKER to * * * Keep ...",
+    );
+}
+
+#[test]
+fn the_status_says_when_the_new_keys_become_active() {
+    let site = Site::new();
+    let position = json!({ "level": 8_012_341, "cycle": 556, "cycle_position": 341 });
+    site.stub_rpc("current_level", &position);
+    site.stub_rpc("constants", &json!({ "blocks_per_cycle": 14_400 }));
+    setup_until_invitation(&site).press_ctrl_c();
+    site.wait_for_problem(1, "cluster status", "migrating", "not registered");
+
+    register(&site, "companion", &Value::Null);
+    register(&site, "consensus", &json!({ "pkh": "$BAKER" }));
+    // A restart saves waiting a minute for the next poll.
+    site.stop(1);
+    site.start(1);
+
+    site.wait_for_problem(
+        1,
+        "cluster status",
+        "migrating",
+        "in cycle 559, at level 8055200, in about 2 days",
+    );
+    site.sh(1, "curl --noproxy '*' -f http://10.0.0.1:7201/baking")
+        .unwrap();
+}
+
+#[test]
+fn a_recovery_during_the_wait_does_not_need_the_manager_key() {
+    let site = Site::new();
+    setup_until_invitation(&site).press_ctrl_c();
+    site.kill(1);
+
+    site.write(2, "words", "correct horse battery");
+    let sources = "--backup ../1/backups --secret-key-file ../usb --password-file words";
+    site.script(
+        2,
+        &format!("recover --octez-node 10.0.0.10 --baker $BAKER {sources} --yes"),
+    )
+    .unwrap();
+    assert_eq!(site.key_file_count(2), 2);
+}
