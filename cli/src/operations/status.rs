@@ -152,11 +152,7 @@ fn with_baker_advice(error: ExitError, host: &Host) -> ExitError {
             "The load balancer was not recognized, because {reason}."
         ));
     }
-    lines.push(
-        "On a baker host, test your own load balancer with `quorate check URL`, or create one \
-         with `quorate connect ADDRESS`."
-            .to_owned(),
-    );
+    lines.push("On a baker host, run `quorate connect ADDRESS` or `quorate check URL`.".to_owned());
     ExitError::new(error.exit, lines.join("\n"))
 }
 

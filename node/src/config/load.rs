@@ -17,6 +17,13 @@ pub(super) const BYTES_MAX: usize = 256 * 1024;
 impl Config {
     /// Reads and validates a configuration file.
     pub fn load(file: &Path) -> Result<Self, ExitError> {
+        if file == Path::new(DEFAULT_CONFIG_PATH) && matches!(file.try_exists(), Ok(false)) {
+            return Err(ExitError::new(
+                Exit::Config,
+                "this host has no node. If you have no cluster yet, run `quorate setup`.",
+            ));
+        }
+
         let text = input::read_text_file(file, BYTES_MAX).map_err(|error| {
             let advice = unreadable_file_advice(file);
             ExitError::new(Exit::Config, format!("the configuration {error}; {advice}"))
@@ -38,11 +45,6 @@ impl Config {
 fn unreadable_file_advice(file: &Path) -> String {
     // `read_text_file` only returns a message, so open the file again to learn the kind of error.
     match std::fs::File::open(file).map_err(|error| error.kind()) {
-        Err(ErrorKind::NotFound) if file == Path::new(DEFAULT_CONFIG_PATH) => {
-            "run this command on a node. If you don't have a cluster yet, create one with \
-             `quorate setup`"
-                .to_owned()
-        }
         Err(ErrorKind::NotFound) => {
             "run this command on a node, or choose another file with `--config`".to_owned()
         }

@@ -195,15 +195,11 @@ fn single_node(facts: &Facts) -> Option<Problem> {
         "{} is the only node, so signing will stop if it fails",
         facts.own_name()
     );
-    // Only a cluster that `quorate setup` created has a `connect` command.
-    let command = if facts.connect_command.is_some() {
-        "quorate setup"
-    } else {
-        "quorate invite"
-    };
     Some(
-        Problem::new(Code::OneNode, Severity::Little, diagnosis)
-            .with_command("To add two more machines, run", command),
+        Problem::new(Code::OneNode, Severity::Little, diagnosis).with_command(
+            "To add two more machines, run this on the existing node",
+            "quorate invite",
+        ),
     )
 }
 

@@ -288,6 +288,41 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
     assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [1, 1]);
 }
 
+/// Follows "Start with one node and add two later" in `docs/operations.md`.
+#[test]
+fn an_active_baker_can_start_with_one_node() {
+    let site = Site::new();
+    site.set_attested(true);
+    let first_run = [
+        GREETING,
+        BAKER,
+        IMPORT,
+        SECRET,
+        AUTHORIZED_KEY,
+        OTHER_SIGNER,
+        INVITE,
+    ];
+    site.run(1, "setup")
+        .play(&first_run.concat())
+        .press_ctrl_c();
+
+    site.set_attested(false);
+    let second_run = ["... manager key", AUTHORIZED_KEY, ENROLL, INVITE];
+    site.run(1, "setup")
+        .play(&second_run.concat())
+        .press_ctrl_c();
+    assert!(site.signs(1, 8_012_371));
+    site.wait_for_problem(1, "cluster status", "one_node", "on the existing node");
+
+    let invite = site
+        .run(1, "invite")
+        .play("... resume later with `quorate invite`.");
+    join_both(&site, &invite.join_command());
+    invite
+        .play(CONFIRM_NODES)
+        .exits_with(0, "«yes» ... Fault tolerance: 1 node. ...");
+}
+
 #[test]
 fn setup_on_the_second_machine_enrolls_nothing() {
     let site = Site::new();

@@ -88,7 +88,7 @@ fn finish_migration(host: &BakerHost) {
 fn migrate_back(host: &BakerHost) {
     // The old signer must not start with stale watermarks.
     host.paste("mkdir -p $OLD; touch -d yesterday $OLD/attestation_high_watermarks");
-    host.try_paste(step("### 5. Start")).unwrap_err();
+    host.assert_fails(step("### 5. Start"), "lacks the export");
     host.paste("rm $OLD/attestation_high_watermarks; ! systemctl is-active $SIGNER $BAKER");
 
     for marker in ["### 2. Disable", "### 3. Export", "### 5. Start"] {

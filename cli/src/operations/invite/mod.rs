@@ -47,7 +47,9 @@ impl Invite {
         // `finished` holds the node's errors, and `guests` are the machines that used the
         // invitation.
         let failures = invitation.finished.unwrap_or_default();
+        let mut has_followed = false;
         if failures.is_empty() {
+            has_followed = wait::for_load_balancers(machine).await?;
             next_steps::show_health(machine).await?;
         }
 
@@ -58,7 +60,7 @@ impl Invite {
             .filter(|address| old_nodes.iter().all(|node| node.address != **address))
             .map(|address| address.without_default_port())
             .collect();
-        if !new_addresses.is_empty() {
+        if !new_addresses.is_empty() && !has_followed {
             next_steps::show_balancer_update(machine, &join_with_and(new_addresses))?;
         }
 

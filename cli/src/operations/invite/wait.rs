@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use node::exit::ExitError;
 use node::peers::invitation::{Invitation, InvitationCode};
+use status::Status;
 use status::phrasing::peer_firewall_rule;
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +23,9 @@ pub(crate) const ADD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// New nodes are usually added well within this time, unless a firewall is in the way.
 const FIREWALL_HINT_DELAY: Duration = Duration::from_secs(20);
+
+/// How long `quorate connect --follow` can take to pick up a new node.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Waits for the nodes that an interrupted command was adding, if there are any.
 pub(crate) async fn finish_adding_nodes(machine: &Machine) -> Result<()> {
@@ -86,6 +90,20 @@ pub(super) async fn until_added(machine: &Machine, code: &InvitationCode) -> Res
          to find the cause.\n\
          If that machine has failed, replace it with `quorate invite NAME`.",
     ))
+}
+
+/// Returns whether there are load balancers, and they have all found the new nodes by themselves.
+pub(super) async fn for_load_balancers(machine: &Machine) -> Result<bool> {
+    let _progress = Progress::start("Waiting for the load balancer to find the new nodes");
+    let are_current = |status: &Status| {
+        status
+            .load_balancers
+            .values()
+            .all(|checked| checked.len() == status.nodes.len())
+    };
+
+    let status = machine.wait_for_status(FOLLOW_TIMEOUT, are_current).await?;
+    Ok(!status.load_balancers.is_empty() && are_current(&status))
 }
 
 fn show_firewall_hint(invitation: &Invitation) {
