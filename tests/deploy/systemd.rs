@@ -14,8 +14,13 @@ use test_kit::wait_for;
 use crate::support::new_node::configure;
 use crate::support::world::{PATIENCE, directory, quorate};
 
-/// The worst result of `systemd-analyze security` that we accept, times ten.
-const EXPOSURE_MAX: &str = "--threshold=20";
+/// The worst result of `systemd-analyze security` that we accept for each service, times ten.
+const EXPOSURE_MAX: [(&str, u8); 4] = [
+    ("quorate.service", 20),
+    ("quorate-backup.service", 39),
+    ("quorate-follow.service", 39),
+    ("haproxy.service", 39),
+];
 
 #[test]
 #[ignore = "needs systemd-analyze"]
@@ -46,12 +51,15 @@ fn systemd_accepts_the_units_and_their_sandbox() {
     let errors = String::from_utf8_lossy(&verified.stderr);
     assert!(verified.status.success() && errors.is_empty(), "{errors}");
 
-    let security = test_kit::command("systemd-analyze")
-        .args(["security", "--offline=true", EXPOSURE_MAX])
-        .arg(units.first().unwrap())
-        .output()
-        .unwrap();
-    assert!(security.status.success(), "{security:?}");
+    for (name, threshold) in EXPOSURE_MAX {
+        let security = test_kit::command("systemd-analyze")
+            .args(["security", "--offline=true"])
+            .arg(format!("--threshold={threshold}"))
+            .arg(deploy.join(name).canonicalize().unwrap())
+            .output()
+            .unwrap();
+        assert!(security.status.success(), "{name}: {security:?}");
+    }
 }
 
 /// A node that sends its `sd_notify` messages to a socket owned by the test.
