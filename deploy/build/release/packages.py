@@ -1,4 +1,4 @@
-"""Packs the program as a Debian package, a plain archive and a container image. All have the same files."""
+"""Packs the program as a Debian package, a plain archive and a container image. All share the files under /usr."""
 
 import gzip
 import hashlib
@@ -8,6 +8,7 @@ import os
 import re
 import tarfile
 import time
+from email.utils import formatdate
 from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 
@@ -17,12 +18,15 @@ from program import Program, run
 # The content of each path. A path that ends with a slash is an empty directory.
 Files = dict[str, bytes]
 
-LICENSES = "share/doc/quorate/copyright"
+LICENSES = "share/doc/quorate/LICENSES.txt"
 COMPLETIONS = {
     "quorate.bash": "share/bash-completion/completions/quorate",
     "_quorate": "share/zsh/vendor-completions/_quorate",
     "quorate.fish": "share/fish/vendor_completions.d/quorate.fish",
 }
+
+DEBIAN = Path("deploy/debian")
+CONTROL_FILES = ("conffiles", "control", "postinst", "postrm", "prerm")
 
 # The user in the image, as in deploy/Containerfile, and its directories.
 USER = 732
@@ -31,7 +35,13 @@ WRITABLE = ("etc/quorate", "var/lib/quorate", "var/lib/quorate-backups", "tmp")
 
 def common_files(native: Program) -> Files:
     """Returns the files under /usr except the binary, which is run to generate the man pages and completions."""
-    files = {LICENSES: licenses().encode()}
+    changelog = (DEBIAN / "changelog").read_text().format(version=version(), date=formatdate(commit_time()))
+    files = {
+        LICENSES: licenses().encode(),
+        "share/doc/quorate/changelog.Debian.gz": compressed(changelog.encode()),
+        "share/doc/quorate/copyright": (DEBIAN / "copyright").read_bytes(),
+        "share/lintian/overrides/quorate": (DEBIAN / "lintian-overrides").read_bytes(),
+    }
     with TemporaryDirectory() as directory:
         run(native.path, "package-files", directory)
         run("deploy/build/package-docs.sh", f"{directory}/doc")
@@ -85,7 +95,8 @@ def deb(program: Program, files: Files, out: Path) -> None:
     files = below("usr", program, files)
     size = sum(len(content) // 1024 + 1 for content in files.values())
     sums = "".join(f"{hashlib.md5(content).hexdigest()}  {path}\n" for path, content in sorted(files.items()))
-    files |= {f"DEBIAN/{file.name}": file.read_bytes() for file in Path("deploy/debian").iterdir()}
+    files["etc/needrestart/conf.d/quorate.conf"] = (DEBIAN / "needrestart.conf").read_bytes()
+    files |= {f"DEBIAN/{name}": (DEBIAN / name).read_bytes() for name in CONTROL_FILES}
     control = re.sub(r"(?m)^#.*\n", "", files["DEBIAN/control"].decode())
     control = control.format(version=version(), arch=program.arch, size=size, depends=program.depends())
     with TemporaryDirectory() as directory:
