@@ -3,7 +3,7 @@
 /chain/level          the head. With /chain/seconds, it rises by one in that time
 /chain/baker          the address of the baker
 /chain/keys           its active consensus key, and the companion of that
-/chain/pending-ROLE   a key that was registered
+/chain/pending-ROLE   a key that was registered, and becomes active in cycle 3
 """
 
 import json
@@ -93,6 +93,9 @@ def answer(request: str, body: Any) -> tuple[int, object]:
 
 def of_block(level: int, path: list[str]) -> tuple[int, object]:
     active = (CHAIN / "keys").read_text().split()
+    if level >= 3 * 14400 and (CHAIN / "pending-consensus").exists():
+        files = [CHAIN / "pending-consensus", CHAIN / "pending-companion"]
+        active = [file.read_text().split()[0] for file in files if file.exists()]
 
     def registered(role: str, keys: list[str]) -> object:
         file = CHAIN / f"pending-{role}"
@@ -111,6 +114,8 @@ def of_block(level: int, path: list[str]) -> tuple[int, object]:
             return 200, [{"contents": [{"metadata": {"consensus_key": key}}]} for key in filter(None, [attested.get(level - 1)])]
         case ["helpers", "current_level"]:
             return 200, {"level": level, "cycle": level // 14400, "cycle_position": level % 14400}
+        case ["context", "constants"]:
+            return 200, {"blocks_per_cycle": 14400}
         case ["helpers", "validators"]:
             return 200, active
         case ["votes", "current_period"]:

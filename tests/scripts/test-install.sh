@@ -3,106 +3,22 @@
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as docs/operations.md says. Needs root.
 #
 #   tests/scripts/test-install.sh packages|manager|tezbake|container|firewalls PACKAGE.deb    install.md, with one way to run octez
+#   tests/scripts/test-install.sh new-keys PACKAGE.deb                                        install.md, while an old signer bakes
 #   tests/scripts/test-install.sh by-hand PACKAGE.deb [NEWER.deb]
 #
 # `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use. `container` runs the baker in
-# Podman, as baker-host.md describes. Every way but `by-hand` also replaces all three nodes, and reboots the baker host.
+# Podman, as baker-host.md describes. The ways in the first line import the key, replace all three nodes, and reboot the baker host.
 set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
 package=$(realpath "$2")
 newer=${3:+$(realpath "$3")}
-dir=$(mktemp -d "$CACHE/install.XXXXXX")
+. tests/scripts/machines.sh
 dpkg-deb --extract "$package" "$dir/package"
 # Before version 0.3.0, install.md had the steps by hand.
 page=$dir/package/usr/share/doc/quorate/$way.md
-[ -e "$page" ] || page=${page%/*}/install.md
-machines=(n1 n2 n3 baker)
-# The containers are named after this process, so two runs do not disturb each other.
-name() { echo "q$$-$1"; }
-declare -A pid launcher
+[ "$way" = by-hand ] && [ -e "$page" ] || page=${page%/*}/install.md
 healthy='^Fault tolerance: 1 node[.]$'
-
-clean_up() {
-	rm -f "$dir/baking"
-	for machine in "${machines[@]}"; do
-		kill -KILL "${pid[$machine]:-}" 2>/dev/null || true
-	done
-	sleep 1
-	for machine in "${machines[@]}" switch; do
-		ip netns delete "$(name "$machine")" 2>/dev/null || true
-		find /sys/fs/cgroup -depth -type d -path "*/$(name "$machine")*" -exec rmdir {} + 2>/dev/null || true
-	done
-	rm -rf "$dir"
-}
-trap clean_up EXIT
-trap 'echo "failed at line $LINENO, called from: ${BASH_LINENO[*]}" >&2' ERR
-
-# A new Debian system, from a copy that this function creates once.
-new_debian() { # new_debian SUITE DIRECTORY [MORE,PACKAGES]
-	local copy=$CACHE/debian-$1-with-ufw${3:+-${3//,/-}}
-	if [ ! -e "$copy" ]; then
-		echo "downloading Debian $1"
-		debootstrap --variant=minbase --include=adduser,curl,dbus,haproxy,iproute2,libstdc++6,openssl,python3,systemd,systemd-sysv,ufw${3:+,$3} \
-			"$1" "$copy.new" http://deb.debian.org/debian >"$dir/debootstrap.log" || { tail "$dir/debootstrap.log"; return 1; }
-		chroot "$copy.new" systemctl disable haproxy >/dev/null 2>&1
-		mv "$copy.new" "$copy"
-	fi
-	cp -a --reflink=auto "$copy" "$2"
-}
-
-connect() { # connect MACHINE ADDRESS
-	ip netns add "$(name "$1")"
-	ip -n "$(name switch)" link add "$1" type veth peer name host0 netns "$(name "$1")"
-	ip -n "$(name switch)" link set "$1" master bridge up
-	ip -n "$(name "$1")" address add "$2/24" dev host0
-	ip -n "$(name "$1")" link set host0 up
-	ip -n "$(name "$1")" link set lo up
-}
-
-boot() { # boot MACHINE
-	(
-		# Each boot needs its own control group.
-		for controller in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
-			[ -e "$controller/cgroup.procs" ] || continue
-			mkdir -p "$controller/$(name "$1")-$BASHPID"
-			echo $BASHPID >"$controller/$(name "$1")-$BASHPID/cgroup.procs"
-		done
-		# Podman configures its bridge through /proc/sys/net, which only affects this machine's network namespace.
-		[ "$way" != container ] || export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
-		exec systemd-nspawn --quiet --directory="$dir/$1" --machine="$(name "$1")" --register=no --keep-unit --boot \
-			--capability=CAP_NET_ADMIN --network-namespace-path="/run/netns/$(name "$1")" >"$dir/$1.log" 2>&1 </dev/null
-	) &
-	launcher[$1]=$!
-	for _ in $(seq 300); do
-		pid[$1]=$(pgrep -P "${launcher[$1]}" -x systemd || true)
-		if [ -n "${pid[$1]}" ] && on "$1" 'systemctl is-active --quiet multi-user.target' 2>/dev/null; then return; fi
-		sleep 0.1
-	done
-	echo "machine $1 does not start:" >&2
-	tail "$dir/$1.log" >&2
-	return 1
-}
-
-create() { # create MACHINE
-	case $1-$way in
-	n3-* | n6-*) new_debian trixie "$dir/$1" ;;
-	baker-container) new_debian bookworm "$dir/$1" podman,crun,netavark ;;
-	*) new_debian bookworm "$dir/$1" ;;
-	esac
-	connect "$1" "${host[$1]}"
-	cp "$package" deploy/haproxy.cfg "$dir/$1/root/"
-	cp -r tests/octez "$dir/$1/opt/stand-ins"
-	chmod -R go+rX "$dir/$1/opt/stand-ins"
-	echo debian >"$dir/$1/etc/hostname"
-	boot "$1"
-}
-
-on() { # on MACHINE COMMANDS
-	nsenter --target "${pid[$1]}" --mount --uts --ipc --net --pid --cgroup -- \
-		env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root HOST="${host[$1]}" MEMBERS="${members:-}" KEY="${key:-}" \
-		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 NODE=10.0.0.1 YES=--yes bash -euc "cd /root; $2"
-}
 
 # Prints the first code block of step N, or fails if there is none. A step starts with a numbered heading, or with a bold
 # number in the older packages that the upgrade test installs.
@@ -111,22 +27,12 @@ step() {
 		"$page" | grep .
 }
 
-started=$(date +%s)
-declare -A host=([n1]=10.0.0.1 [n2]=10.0.0.2 [n3]=10.0.0.3 [n4]=10.0.0.4 [n5]=10.0.0.5 [n6]=10.0.0.6 [baker]=10.0.0.10)
-ip netns add "$(name switch)"
-ip -n "$(name switch)" link add bridge type bridge
-ip -n "$(name switch)" link set bridge up
-for machine in "${machines[@]}"; do create "$machine"; done
-echo "four machines run after $(($(date +%s) - started)) s; n3 has Debian 13, the others 12"
+create_machines
 started=$(date +%s)
 
-key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
-echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir/secret"
 octez=${way/firewalls/packages}
-on baker "/opt/stand-ins/install.sh ${octez/by-hand/packages} $key --rpc-addr 10.0.0.10:8732; echo 1000 >/chain/level"
-client() { on baker ". /chain/way; runuser -u \$BAKER_USER -- \$CLIENT --base-dir \$WALLET $*"; }
-on baker '. /chain/way; [ -d $WALLET ] || install -d -m 700 -o $BAKER_USER $WALLET'
-client import secret key baker "$(cat "$dir/secret")"
+octez=${octez/new-keys/packages}
+install_octez "${octez/by-hand/packages}"
 
 follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/out
 	local number=$1 input=/dev/null
@@ -189,16 +95,6 @@ connect_container() {
 	url=http://10.0.0.10:6732
 }
 
-eventually() { # eventually MACHINE COMMANDS: retries for two minutes
-	local deadline=$((SECONDS + 120))
-	until on "$1" "$2" >"$dir/out" 2>&1; do
-		[ $SECONDS -lt $deadline ] || { echo "\`$2\` keeps failing on $1:"; cat "$dir/out"; return 1; }
-		sleep 1
-	done
-}
-
-last_baked() { tail -n 1 "$dir/baker/chain/baked" | cut -d ' ' -f 1; }
-
 # Moves n1, n2 and n3 to new machines, without running any command on the baker host.
 replace_all_nodes() {
 	local number old new
@@ -237,9 +133,19 @@ person() {
 	asked=$(date +%s%3N)
 	answer 'your baker \(' "$key"
 	answer 'Ping URL' later
-	answer '\(hidden\):' "$(cat "$dir/secret")"
-	answer 'Authorized key \(' "$(create_request_key </dev/null)"
-	answer 'after a reboot' yes
+	if [ "$way" = new-keys ]; then
+		answer 'Which way' ''
+		answer 'Directory for the copy:' /media/usb/new-keys
+		answer 'Authorized key \(' "$(create_request_key </dev/null)"
+		answer 'has a copy' yes
+		answer 'Choose a password' 'correct horse battery'
+		answer 'Repeat the password' 'correct horse battery'
+	else
+		answer 'Which way' import
+		answer '\(hidden\):' "$(cat "$dir/secret")"
+		answer 'Authorized key \(' "$(create_request_key </dev/null)"
+		answer 'after a reboot' yes
+	fi
 	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
 	answer 'both of them yours' yes
 	echo "$(shown "$healthy") Ready $(($(date +%s%3N) - asked)) ms after the first question" >&2
@@ -289,13 +195,68 @@ with_setup() {
 	for machine in n1 n2 n3; do in_terminal $machine "$(step 5)"; done
 	on baker 'quorate check; [ ! -e sum ] || { sha256sum --check sum && curl -fsS 127.0.0.1:6732; }'
 	replace_all_nodes
-	awk '$2 == "quorate" { signed++ } NR == 1 { first = $1 } END { lost = $1 - first + 1 - signed; print lost, "of", $1 - first + 1, "levels were lost"; exit lost > 0 }' \
-		"$dir/baker/chain/baked"
+	on baker '! grep " old$" /chain/baked'
+	require_lost_levels 0
 	reboot_baker_host
 	on baker '. /chain/way; systemctl stop $BAKER'
 	unused_level=$(($(last_baked) + 5))
 	on baker "echo $unused_level >/chain/level; rm /chain/seconds"
 }
+
+# Every check passes, and no node would raise an alert. The status mentions TEXT.
+require_calm() { # require_calm TEXT
+	local machine
+	for machine in n1 n2 n3; do on baker "curl -fsS -o /dev/null ${host[$machine]}:7201/baking"; done
+	for machine in "${machines[@]}"; do eventually "$machine" "quorate check && quorate status | grep '$1'"; done
+	on n1 'quorate status'
+}
+
+with_new_keys() {
+	follow 1 n1 n2 n3 baker
+	bake_with_old_signer 43155
+	touch "$dir/terminal"
+	person | on n1 "script -qefc '$(step 2)' /dev/null" >"$dir/terminal"
+	cat "$dir/terminal"
+	in_terminal baker "$(shown 'quorate connect 10.*')"
+	require_calm 'not registered on the chain yet'
+
+	register_keys "$dir/terminal"
+	require_calm 'in cycle 3, at level 43200'
+	on baker 'systemctl is-active octez-signer && ! quorate check | grep "turned off"'
+
+	wait_for_level 43201
+	on baker 'grep -x "43199 old" /chain/baked && grep -x "43200 quorate" /chain/baked'
+	require_calm 'Quorate is signing'
+	on baker 'quorate check' | tee "$dir/out"
+	on baker "$(grep -A 2 'can be turned off' "$dir/out" | grep systemctl); ! systemctl is-active octez-signer"
+	wait_for_level $(($(last_baked) + 2))
+	# The baker has restarted once.
+	require_lost_levels 1
+	for machine in n1 n2 n3; do on $machine "! ls /var/lib/quorate/keys | grep $key"; done
+}
+
+remove_and_reinstall() {
+	on n2 'apt-get remove -y quorate' >"$dir/out" 2>&1
+	follow 1 n2
+	grep 'run `quorate setup`' "$dir/out"
+	on n2 '! systemctl is-active quorate'
+	in_terminal n2 'quorate setup'
+	eventually n2 'systemctl start quorate-backup && quorate check'
+	echo "a reinstalled node starts at boot again"
+
+	on baker 'apt-get purge -y quorate 2>&1' | grep 'quorate-haproxy.service was kept'
+	on baker 'systemctl is-active quorate-haproxy'
+	follow 1 baker
+	on baker 'systemctl is-active quorate-follow && systemctl disable --now quorate-haproxy && apt-get purge -y quorate' >"$dir/out" 2>&1
+	on baker '! find /etc/systemd -name "quorate*" | grep .'
+	echo "a purge keeps a load balancer only if it is in use"
+}
+
+if [ "$way" = new-keys ]; then
+	with_new_keys
+	remove_and_reinstall
+	exit
+fi
 
 unused_level=1081
 if [ "$way" = by-hand ]; then by_hand; else with_setup; fi
@@ -318,7 +279,6 @@ if [ -z "$newer" ]; then
 fi
 
 if [ "$way" = packages ]; then
-	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1"
 	# The chain monitor needs a moment to reconnect after the reboot of the baker host.
 	eventually n2 'quorate check --all'
 	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check' |
