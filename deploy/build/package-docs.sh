@@ -11,7 +11,7 @@ mkdir -p "$out"
 for file in LICENSE ./*.md docs/*.md docs/*.svg docs/*.png docs/dev/*.md deploy/* chaos/lossyfs/README.md; do
 	case $file in
 	*/lossyfs/README.md) name=lossyfs.md ;;
-	*.sh | *.service | *.timer | deploy/debian | deploy/build) continue ;;
+	*.sh | *.service | *.timer | deploy/ansible | deploy/debian | deploy/build) continue ;;
 	*) name=${file##*/} ;;
 	esac
 	case $name in
