@@ -184,8 +184,8 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
         let enrolled = &json["keys"][0]["enrolled"];
         assert_eq!(enrolled["signatures"], "recorded");
         assert_eq!(enrolled["auto_signatures"], true);
-        match enrolled["watermarks"][0].get("signature") {
-            Some(serde_json::Value::Null) => Ok(()),
+        match enrolled["watermarks"][0].get("signature_remembered") {
+            Some(serde_json::Value::Bool(true)) => Ok(()),
             _ => Err(list),
         }
     });

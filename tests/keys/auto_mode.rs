@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use cli::dev::config::Plan;
-use node::admin::KeyPolicyReport;
+use node::admin::{KeyPolicyReport, WatermarkReport};
 use rules::state::SignatureMode;
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
@@ -248,7 +248,7 @@ async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: Sig
         let watermarks = report(world, key).await.watermarks;
         let is_recorded = watermarks
             .iter()
-            .any(|watermark| watermark.signature.is_some());
+            .any(WatermarkReport::has_recorded_signature);
         if is_recorded == (mode == SignatureMode::Recorded) {
             Ok(())
         } else {

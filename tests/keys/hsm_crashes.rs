@@ -290,7 +290,7 @@ async fn wait_until_recorded(world: &World, leader: u64, key: &PublicKey, level_
         let recorded = watermarks.iter().flatten().any(|watermark| {
             (watermark.chain, watermark.kind) == (CHAIN, Kind::Attestation)
                 && LevelRound::new(watermark.level, watermark.round) == level_round
-                && watermark.signature.is_some()
+                && watermark.has_recorded_signature()
         });
         if recorded {
             Ok(())

@@ -136,7 +136,7 @@ async fn round_trip_watermarks(is_recorded: bool) {
 
     let vote = octez_watermark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
-    assert_eq!(vote["signature"], json!(is_recorded.then_some(last)));
+    assert_eq!(vote["signature"], json!(last));
     let block = octez_watermark(old, "block_high_watermarks", &key);
     assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
 
@@ -151,6 +151,7 @@ async fn round_trip_watermarks(is_recorded: bool) {
         watermark.closed = true;
         watermark.digest = None;
         watermark.signature = None;
+        watermark.signature_remembered = false;
     }
 
     let world = World::of(&[Curve::Ed25519]).await;

@@ -277,6 +277,7 @@ mod tests {
             digest: None,
             closed: true,
             signature: None,
+            signature_remembered: false,
         });
         assert_eq!(check(&current, &plan(&current, &wanted)), Ok(()));
 

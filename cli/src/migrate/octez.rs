@@ -203,6 +203,7 @@ fn first_level_as_watermark(
         closed: true,
         digest: None,
         signature: None,
+        signature_remembered: false,
     })
 }
 

@@ -171,6 +171,7 @@ impl KeyPolicyReport {
                 closed: digest.is_none(),
                 digest,
                 signature: signature.cloned(),
+                signature_remembered: false,
             }
         });
         Self {
@@ -200,6 +201,7 @@ impl KeyPolicyReport {
             {
                 watermark.signature =
                     cluster.remembered_signature(key, watermark.chain, watermark.kind, digest);
+                watermark.signature_remembered = watermark.signature.is_some();
             }
         }
     }
@@ -298,6 +300,15 @@ pub struct WatermarkReport {
     pub digest: Option<Digest>,
     /// The signature of that message, if it is recorded or this node remembers it.
     pub signature: Option<Signature>,
+    /// Whether the signature comes from this node's memory instead of the replicated state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub signature_remembered: bool,
+}
+
+impl WatermarkReport {
+    pub const fn has_recorded_signature(&self) -> bool {
+        self.signature.is_some() && !self.signature_remembered
+    }
 }
 
 /// `POST /keys/reload`: the keys that are loaded afterward.

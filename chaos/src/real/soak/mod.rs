@@ -246,7 +246,9 @@ impl Soak<'_> {
             .into_iter()
             .filter_map(|key| key.enrolled)
             .flat_map(|enrolled| enrolled.watermarks)
-            .any(|watermark| watermark.kind == Kind::Attestation && watermark.signature.is_some()))
+            .any(|watermark| {
+                watermark.kind == Kind::Attestation && watermark.has_recorded_signature()
+            }))
     }
 
     async fn version(&self) -> Result<String, ScenarioError> {

@@ -164,6 +164,7 @@ mod tests {
             closed: false,
             digest: None,
             signature: None,
+            signature_remembered: false,
         };
         let modes = [
             SignatureMode::Recorded,
