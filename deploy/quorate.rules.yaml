@@ -312,6 +312,7 @@ groups:
         expr: |
           max by (job) (quorate_chain_head_level) > 0
             and max by (job) (quorate_chain_head_level) - max by (job) (quorate_watermark_level) > 300
+            unless on (job) quorate_problem{code="migrating"} == 1
         for: 5m
         labels: { severity: ticket }
         annotations:

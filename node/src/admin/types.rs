@@ -182,10 +182,9 @@ impl KeyPolicyReport {
         }
     }
 
-    /// Returns whether this is a consensus or companion key that has signed nothing yet.
+    /// Returns whether this is a consensus or companion key that has never been used.
     pub fn is_new_key(&self) -> bool {
-        self.policy.role != KeyRole::Baker
-            && self.watermarks.iter().all(|watermark| watermark.closed)
+        self.policy.role != KeyRole::Baker && self.watermarks.is_empty()
     }
 
     /// Fills in the signatures that an automatic key hasn't recorded. Its JSON says `recorded`, so

@@ -72,6 +72,7 @@ impl Sources<'_> {
             enrollment_age_s: self.age_s(key.chains_at_s),
             chain,
             first_level: chain.and_then(|chain| unreached_first_level(key, chain)),
+            has_watermarks: !key.watermarks.is_empty(),
             head: tally.and_then(|tally| Some((tally.head?, self.age_s(tally.head_at_s)))),
             last_signed: last_signed_by_kind(grants.iter()),
             signed_on_chain: signed_on_chain(&grants, chain, tally),

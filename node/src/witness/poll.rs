@@ -132,11 +132,16 @@ impl Poll<'_> {
         }
         self.count_blocks(tally, key, cache).await;
 
-        if cache.minutes_to_refresh == 0 || needs_early_refresh(tally, key.hash) {
+        let is_due = cache.minutes_to_refresh == 0;
+        if is_due {
             cache.minutes_to_refresh = REFRESH_MINUTES;
             self.refresh_protocol(tally).await;
+        }
+        if is_due || needs_early_refresh(tally, key.hash) {
             self.refresh_delegate(tally).await;
-            tally.activation_level = self.activation_level(tally, key.hash).await;
+            if is_due || tally.activation_level.is_none() {
+                tally.activation_level = self.activation_level(tally, key.hash).await;
+            }
         }
         true
     }

@@ -5,13 +5,15 @@ use rules::state::KeyRole;
 
 use super::activation::describe_activation;
 use super::registration::is_unregistered;
-use crate::{Code, Facts, Problem, Severity};
+use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
-    let is_baking = facts
-        .enabled_keys()
-        .any(|key| key.is_expected_to_bake() && !is_unregistered(facts, key));
-    if is_baking {
+    // If a key has been stopped, advice to keep another signer running could be dangerous.
+    let is_in_use = |key: &KeyFacts| {
+        let is_active = key.is_expected_to_bake() && !is_unregistered(facts, key);
+        is_active || !key.last_signed.is_empty() || key.other_signer.is_some()
+    };
+    if facts.enrolled.values().any(is_in_use) {
         return None;
     }
 
@@ -28,13 +30,28 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
         ));
     }
 
-    if !consensus_keys().any(|key| is_unregistered(facts, key)) {
+    // An unlisted key with watermarks is more likely to be a retired one.
+    if !consensus_keys().any(|key| is_unregistered(facts, key) && !key.has_watermarks) {
         return None;
     }
+
+    // On a single node, `setup` would first wait for two more.
+    let (run, command) = if facts.nodes.len() == 1 {
+        (
+            "run this with the directory of their offline copy",
+            "quorate key rotate DIR",
+        )
+    } else {
+        ("run", "quorate setup")
+    };
     let diagnosis = "Your new keys are not registered on the chain yet";
-    Some(Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_command(
-        "Keep your current signer running. A registration takes a minute to show here. To see the \
-         remaining steps, run",
-        "quorate setup",
-    ))
+    Some(
+        Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_command(
+            format!(
+                "Keep your current signer running. A registration takes a minute to show here. To \
+                 see the remaining steps, {run}"
+            ),
+            command,
+        ),
+    )
 }

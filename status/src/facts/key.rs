@@ -23,6 +23,8 @@ pub struct KeyFacts {
     pub chain: Option<ChainId>,
     /// The first level that the key may sign, until its watermark reaches that level.
     pub first_level: Option<Level>,
+    /// Whether the key has signed, or was imported or recovered with watermarks.
+    pub has_watermarks: bool,
     /// The chain head, and how many seconds ago octez-node reported it.
     pub head: Option<(Level, u64)>,
     /// For each kind of message, the last level signed and how many seconds ago.

@@ -42,6 +42,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         enrollment_age_s: 1_000_000,
         chain: Some(ChainId::MAINNET),
         first_level: None,
+        has_watermarks: true,
         head: Some((level(HEAD), 2)),
         last_signed: [
             (Kind::Attestation, (level(HEAD), 2)),

@@ -75,6 +75,7 @@ fn rotate(facts: &mut Facts, registered: usize) {
         new.policy.role = role;
         new.delegate = (role == KeyRole::Consensus && registered > 0).then(|| delegate.clone());
         new.last_signed.clear();
+        new.has_watermarks = false;
         new.attested_levels.clear();
         new.baked_levels.clear();
         new.missed_attestations = None;
@@ -397,6 +398,16 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("migration after the registration", |facts| {
         migrate(facts, 2)
+    }),
+    ("other signer during a rotation", |facts| {
+        rotate(facts, 2);
+        other_signer(facts)
+    }),
+    ("retired keys recovered from a backup", |facts| {
+        migrate(facts, 0);
+        for key in facts.enrolled.values_mut() {
+            key.has_watermarks = true;
+        }
     }),
     ("pending key", |facts| {
         silent(facts, 9000);

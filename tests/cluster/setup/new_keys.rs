@@ -77,6 +77,8 @@ fn the_status_says_when_the_new_keys_become_active() {
     site.stub_rpc("constants", &json!({ "blocks_per_cycle": 14_400 }));
     setup_until_invitation(&site).press_ctrl_c();
     site.wait_for_problem(1, "cluster status", "migrating", "not registered");
+    let (Ok(check) | Err(check)) = site.script(1, "check --json");
+    assert!(!check.contains("key_needed"), "{check}");
 
     register(&site, "companion", &Value::Null);
     register(&site, "consensus", &json!({ "pkh": "$BAKER" }));

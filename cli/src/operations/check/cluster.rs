@@ -108,6 +108,14 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
+    /// Returns whether the baker's active keys are meant to be in its previous signer.
+    fn is_migrating(&self) -> bool {
+        self.status
+            .problems()
+            .iter()
+            .any(|problem| problem.code == Code::Migrating)
+    }
+
     /// Points out a permission that is easy to leave behind after a key rotation.
     fn check_permissions(&self, report: &mut Report) {
         for hash in self.keys.enabled() {
@@ -154,10 +162,13 @@ impl Cluster<'_> {
         let (chain, _) = octez_node.head().await?;
 
         // The node fetches the delegate's keys only every few minutes.
-        let registered = match self.config.baker {
+        let mut registered = match self.config.baker {
             Some(baker) => octez_node.delegate_keys(baker).await?,
             None => Vec::new(),
         };
+        if self.is_migrating() {
+            registered.retain(|key| key.pending.is_some());
+        }
         let enrolled = |hash| {
             self.keys
                 .enrolled(hash)
@@ -247,12 +258,7 @@ impl Cluster<'_> {
         let mut detected_signers =
             old_signer::search(&programs, named_signers, &self.keys.enabled(), &local_node).await;
         // The baker needs its previous signer for now, so advice to stop it needs evidence.
-        if self
-            .status
-            .problems()
-            .iter()
-            .any(|problem| problem.code == Code::Migrating)
-        {
+        if self.is_migrating() {
             detected_signers.retain(|signer| {
                 matches!(
                     signer,

@@ -5,6 +5,7 @@
 
 use rules::state::KeyRole;
 use status::Severity;
+use status::phrasing::join_with_and;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -49,13 +50,14 @@ pub(super) fn check(report: &mut Report, inventory: &HostInventory, client: &Wal
             "Quorate has taken over, so the old signer {} can be turned off",
             signer.name()
         );
-        report.add(with_stop_command(
-            Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis),
-            Some(signer),
-            &format!(
-                "Keep its files, which may contain your manager key. Stop it unless {CONDITION}"
-            ),
-        ));
+        // The chain can't tell us whose consensus key an address is, so the operator must judge.
+        let keys = join_with_and(stored_keys(signer).unwrap_or_default());
+        let advice = format!(
+            "It holds {keys}. Keep its files, which may contain your manager key. Stop it unless \
+             {CONDITION}"
+        );
+        let finding = Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis);
+        report.add(with_stop_command(finding, Some(signer), &advice));
     }
 }
 

@@ -150,7 +150,16 @@ pub(crate) async fn from_backups(
 
     // During a migration to new keys, the active ones must stay in the previous signer.
     if old.keys.values().all(|key| key.enrolled.is_new_key()) {
-        baker.keys.retain(|key| old.keys.contains_key(&key.hash));
+        for key in baker
+            .keys
+            .extract_if(.., |key| !old.keys.contains_key(&key.hash))
+        {
+            output::warning(&format!(
+                "your baker also uses {}, which is not in the backup. Unless another signer has \
+                 it, run `quorate key add` afterward.",
+                key.hash
+            ));
+        }
     }
     options
         .sources
