@@ -2,10 +2,12 @@
 //! `make test-install` follows this route across a cycle boundary.
 
 use serde_json::{Value, json};
+use tezos::sanitize::shell_quote;
 
 use super::site::Site;
 use super::terminal::Terminal;
 use super::{AUTHORIZED_KEY, BAKER, GREETING, INVITE, join_both};
+use crate::support::world::quorate;
 
 const REMAINING_STEPS: &str = "
     All 3 nodes are ready. ... Fault tolerance: 1 node.
@@ -110,4 +112,33 @@ fn a_recovery_during_the_wait_does_not_need_the_manager_key() {
     )
     .unwrap();
     assert_eq!(site.key_file_count(2), 2);
+}
+
+#[test]
+fn a_spare_machine_does_not_enroll_registered_keys() {
+    let site = Site::new();
+    setup_until_invitation(&site).press_ctrl_c();
+    register(&site, "consensus", &json!({ "pkh": "$BAKER" }));
+
+    site.run(2, "setup --octez-node 10.0.0.10 --baker $BAKER").exits_with(
+        1,
+        "... [later]: «» ... [new]: «» ... copy: «$DIR/usb» quorate: * is already registered, ...",
+    );
+    assert_eq!(site.key_file_count(2), 0);
+}
+
+#[test]
+fn a_rotation_resumes_with_a_password_from_a_pipe() {
+    let site = Site::new();
+    setup_until_invitation(&site).press_ctrl_c();
+
+    let program = shell_quote(quorate());
+    let rotate = "--config node.toml key rotate ../usb --password-file /dev/stdin --yes";
+    let commands = site
+        .sh(
+            1,
+            &format!("echo correct horse battery | {program} {rotate}"),
+        )
+        .unwrap();
+    assert_eq!(commands.matches("octez-client set").count(), 2);
 }

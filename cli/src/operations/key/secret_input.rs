@@ -145,19 +145,14 @@ impl SecretInput {
     }
 
     /// Returns the key with this name in a `secret_keys` file, if there is one.
-    pub(crate) fn key_by_alias(
-        text: &str,
-        name: &str,
-        password_file: Option<&Path>,
-    ) -> Result<Option<SecretKey>> {
+    pub(crate) fn key_by_alias(&mut self, text: &str, name: &str) -> Result<Option<SecretKey>> {
         if !secret_text::names(text).contains(&name.into()) {
             return Ok(None);
         }
 
         output::paragraph(&format!("Reading the {name} key."));
-        let passwords = Passwords::from_file(password_file.map(Path::to_owned))?;
-        let input = Self::open(None, Some(name.to_owned()), passwords)?;
-        input.parse_key(text, None).map(Some)
+        self.octez_name = Some(name.to_owned());
+        self.parse_key(text, None).map(Some)
     }
 
     /// Finds the secret of `key` in a text that may contain several. Passing its `name` avoids

@@ -213,12 +213,13 @@ impl Rotate {
     fn read_keys(&self) -> Result<Vec<NewKey>> {
         let path = secrets::secret_keys_path(&self.wallet);
         let text = secrets::read_secret_keys(&path)?;
+        // Both keys share the passwords, because a pipe can be read only once.
+        let passwords = Passwords::from_file(self.password_file.clone())?;
+        let mut input = SecretInput::open(None, None, passwords)?;
 
         let mut keys = Vec::new();
         for (name, role) in ROLES {
-            if let Some(secret) =
-                SecretInput::key_by_alias(&text, name, self.password_file.as_deref())?
-            {
+            if let Some(secret) = input.key_by_alias(&text, name)? {
                 keys.push(NewKey::new(name, role, secret));
             }
         }

@@ -82,7 +82,13 @@ pub(super) async fn enroll(
     // An interrupted run may have saved the keys already.
     let has_keys = wallet.join("secret_keys").exists();
     if has_keys {
-        prompt::remark("Using the keys that are already there.");
+        check_is_resuming(machine, &baker).await?;
+        output::danger(&format!(
+            "using the keys that are already in {}. If another machine has enrolled them, you \
+             can be slashed for double signing. In that case, press Ctrl-C, and run `quorate \
+             invite` there.",
+            wallet.display()
+        ));
     }
 
     let rotate = Rotate {
@@ -96,6 +102,26 @@ pub(super) async fn enroll(
     };
     rotate.enroll(machine, octez_node, baker).await?;
     Ok(())
+}
+
+/// Keys are registered only after a setup has finished. They have no attestations yet, so the
+/// preflight check couldn't tell that another cluster has them.
+async fn check_is_resuming(machine: &Machine, baker: &Baker) -> Result<()> {
+    let reports = machine.admin_client()?.keys().await?;
+    let Some(key) = baker
+        .keys
+        .iter()
+        .find(|key| key.pending.is_some() && !reports.is_loaded(key.hash))
+    else {
+        return Ok(());
+    };
+
+    Err(ExitError::failed(format!(
+        "{} is already registered, so another cluster may have these keys. Nothing was enrolled.\n\
+         To add this machine to that cluster, run `quorate invite` there. If it is lost, run \
+         `quorate recover --backup DIR` here.",
+        key.hash
+    )))
 }
 
 fn parse_directory(text: &str) -> Result<PathBuf> {
