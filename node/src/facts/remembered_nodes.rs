@@ -11,7 +11,7 @@ use rules::names::NodeName;
 use serde::{Deserialize, Serialize};
 
 use super::{Observer, load, store};
-use crate::cluster::View;
+use crate::cluster::{Capabilities, View};
 
 const NAMES_FILE: &str = "names.json";
 
@@ -124,14 +124,19 @@ impl Observer {
             return Some(self.keyring.is_voting_only());
         }
 
-        match view.peers.get(&id).filter(|peer| peer.hello.is_some()) {
-            Some(peer) => Some(peer.extensions.is_voting_only),
-            None => self
-                .remembered
-                .lock()
-                .voting_only
-                .get(&fingerprint)
-                .copied(),
+        let remembered = self
+            .remembered
+            .lock()
+            .voting_only
+            .get(&fingerprint)
+            .copied();
+        match view.peers.get(&id).and_then(Capabilities::from_peer) {
+            // A node that is starting hasn't looked at its keystores yet.
+            Some(peer) if !peer.is_voting_only && peer.can_sign.is_empty() => {
+                remembered.or(Some(false))
+            }
+            Some(peer) => Some(peer.is_voting_only),
+            None => remembered,
         }
     }
 }

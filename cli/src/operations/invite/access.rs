@@ -17,7 +17,10 @@ pub(super) fn review(
     enabled: &[PublicKeyHash],
     prompt: Prompt,
 ) -> Result<()> {
-    if replaced.iter().all(|node| node.votes_only) {
+    if replaced
+        .iter()
+        .all(|node| node.votes_only && node.votes_only_known)
+    {
         return Ok(());
     }
 
