@@ -86,3 +86,14 @@
     fail_msg: Set either quorate_new_keys_password to create new keys, or quorate_secret_key to import one.
     quiet: true
   when: inventory_hostname == inviter and is_first_run | bool
+
+- name: Require a role if the replaced node's is unknown
+  ansible.builtin.assert:
+    that: >-
+      quorate_voting_only is defined or
+      hostvars[inviter].node_status.nodes | map(attribute='votes_only_known', default=false) is all
+    fail_msg: >-
+      The cluster can't tell whether the missing node was voting-only. Set quorate_voting_only for
+      this host: true keeps your secret keys off it, and false sends them.
+    quiet: true
+  when: members | length > 0 and inventory_hostname in newcomers
