@@ -5,6 +5,7 @@
 //! record of the cluster. A *roster*, in contrast, is a single node's unauthenticated description
 //! of the cluster. A node's `signer` is the address of its signer API.
 
+use nix::unistd::Uid;
 use node::facts::{Roster, RosterNode};
 use rules::names::NodeName;
 use status::Severity;
@@ -129,6 +130,13 @@ pub(super) async fn check(
 
 fn unusable_config(machine: &Machine, connection: &Connection) -> Option<Finding> {
     let error = services::check_can_reload(machine, &connection.slot).err()?;
+    if !Uid::effective().is_root() && services::uses_systemd(machine) {
+        // HAProxy starts as root, and may be able to read files that this user can't.
+        let diagnosis = "This user cannot validate the load balancer's configuration";
+        let finding = Finding::new(LocalCode::NotInspected, Severity::Nothing, diagnosis);
+        return Some(finding.with_fix("Run this command as root."));
+    }
+
     let diagnosis = "The load balancer won't start again with its current configuration";
     Some(
         Finding::new(LocalCode::ConfigInvalid, Severity::Soon, diagnosis).with_command(
