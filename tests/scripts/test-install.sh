@@ -223,6 +223,9 @@ with_new_keys() {
 	register_keys "$dir/terminal"
 	require_calm 'in cycle 3, at level 43200'
 	on baker 'systemctl is-active octez-signer && ! quorate check | grep "turned off"'
+	# Between two levels, so that the baker doesn't notice.
+	wait_for_level $(($(last_baked) + 1))
+	on baker 'systemctl stop octez-signer; ! quorate check --json; systemctl start octez-signer' | grep -o current_signer_down
 
 	wait_for_level 43201
 	on baker 'grep -x "43199 old" /chain/baked && grep -x "43200 quorate" /chain/baked'

@@ -41,8 +41,8 @@ pub(crate) struct WalletClient<'a> {
     pub(crate) bakers: Vec<&'a Program>,
     /// The active and pending keys of its delegates that the cluster holds.
     pub(crate) needed_keys: Vec<DelegateKey>,
-    /// Whether its delegates also have active or pending keys that the cluster doesn't hold.
-    pub(crate) needs_other_signer: bool,
+    /// Those that the cluster doesn't hold.
+    pub(crate) keys_elsewhere: Vec<DelegateKey>,
     /// Why this host can't run octez-client for it. Its commands are then written for the operator
     /// to run elsewhere.
     pub(crate) unrunnable_reason: Option<&'static str>,
@@ -95,7 +95,7 @@ impl<'a> WalletClient<'a> {
             endpoint: endpoint(bakers.first().copied(), &wallet),
             program: program.unwrap_or_else(|| OCTEZ_CLIENT.to_owned()),
             needed_keys: Vec::new(),
-            needs_other_signer: false,
+            keys_elsewhere: Vec::new(),
             wallet,
             user,
             bakers,

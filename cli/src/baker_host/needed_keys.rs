@@ -43,7 +43,7 @@ pub(crate) async fn find_needed_keys(
                 .into_iter()
                 .partition(|needed| roster.keys.iter().any(|key| key.key == needed.hash));
             client.needed_keys = in_cluster;
-            client.needs_other_signer = !elsewhere.is_empty();
+            client.keys_elsewhere = elsewhere;
         });
     join_all(lookups).await;
 }

@@ -24,6 +24,16 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
     };
     if let Some(when) = consensus_keys().find_map(|key| describe_activation(facts, key)) {
         let diagnosis = format!("Your baker switches to its new keys {when}");
+        if let Some(command) = missing_connect_command(facts) {
+            let diagnosis = format!("{diagnosis}, but no load balancer is connected");
+            return Some(
+                Problem::new(Code::Migrating, Severity::Soon, diagnosis).with_command(
+                    "Keep your current signer running until then. On the baker host, run",
+                    command,
+                ),
+            );
+        }
+
         return Some(Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_fix(
             "Keep your current signer running until then. Afterward, `quorate check` on the baker \
              host says when you can turn it off.",
@@ -54,4 +64,16 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
             command,
         ),
     )
+}
+
+/// The baker sends no requests during the wait, so only its load balancer shows that it is ready.
+fn missing_connect_command(facts: &Facts) -> Option<&str> {
+    let has_health_checks = facts
+        .nodes
+        .iter()
+        .any(|node| !node.facts.diagnostics.health_checks.is_empty());
+    facts
+        .connect_command
+        .as_deref()
+        .filter(|_| !has_health_checks)
 }

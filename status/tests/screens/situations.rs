@@ -399,6 +399,12 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("migration after the registration", |facts| {
         migrate(facts, 2)
     }),
+    ("migration without a load balancer", |facts| {
+        migrate(facts, 2);
+        for node in &mut facts.nodes {
+            node.facts.diagnostics.health_checks.clear();
+        }
+    }),
     ("other signer during a rotation", |facts| {
         rotate(facts, 2);
         other_signer(facts)

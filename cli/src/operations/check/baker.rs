@@ -206,11 +206,12 @@ pub(crate) async fn check(
     if !(clients.is_empty() && has_failed) {
         bakers.run(report).await;
     }
-    for client in clients
-        .iter()
-        .filter(|client| bakers.evidence.is_connected(client))
-    {
-        replaced_signer::check(report, inventory, client);
+    for client in &clients {
+        if bakers.evidence.is_connected(client) {
+            replaced_signer::check_is_replaced(report, inventory, client);
+        } else {
+            replaced_signer::check_is_running(report, inventory, client).await;
+        }
     }
     other_bakers::check_duplicates(report, &instances).await;
     other_bakers::check_hidden(report, inventory, bakers.intended_baker());

@@ -47,6 +47,7 @@ pub(crate) enum LocalCode {
     DeviceUnprotected,
     OldSigner,
     ReplacedSigner,
+    CurrentSignerDown,
     UnknownSigner,
 
     // The load balancer

@@ -1,11 +1,14 @@
-//! Says when a migration to new keys is complete, so that the previous signer can be turned off.
-//!
-//! That signer has none of the cluster's keys, so it can't cause double signing. The operator may
-//! still need it, and nothing here fails the check.
+//! Checks the previous signer in a migration to new keys. It must run until they are active, and
+//! can then be turned off. It has none of the cluster's keys, so it can't cause double signing.
 
+use std::time::Duration;
+
+use reqwest::Url;
 use rules::state::KeyRole;
 use status::Severity;
 use status::phrasing::join_with_and;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -16,14 +19,74 @@ use crate::local::old_signer::{active_signers, stored_keys};
 use crate::local::wallets::{Alias, SigningMethod};
 
 const CONDITION: &str = "you need it for voting, staking, payouts or another baker";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Call this only for a wallet whose baker is known to be connected.
-pub(super) fn check(report: &mut Report, inventory: &HostInventory, client: &WalletClient<'_>) {
+/// Reports a signer that was turned off too early.
+pub(super) async fn check_is_running(
+    report: &mut Report,
+    inventory: &HostInventory,
+    client: &WalletClient<'_>,
+) {
+    let is_waiting = client.needed_keys.iter().all(|key| key.pending.is_some());
+    // An address in a container's wallet may not be reachable from the host.
+    let bakes_here = client
+        .bakers
+        .iter()
+        .any(|baker| baker.pid.is_some() && !baker.has_own_network());
+    if !is_waiting || !bakes_here {
+        return;
+    }
+
+    for alias in &client.aliases {
+        let is_active = client
+            .keys_elsewhere
+            .iter()
+            .any(|key| key.hash == alias.key && key.pending.is_none());
+        if !is_active || !uses_other_signer(inventory, alias) {
+            continue;
+        }
+        let Some(address) = network_address(alias) else {
+            continue;
+        };
+        if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
+            continue;
+        }
+
+        let diagnosis = format!(
+            "Your baker still bakes with {}, but its signer at {address} is not responding",
+            alias.key
+        );
+        report.add(Finding::new(LocalCode::CurrentSignerDown, Severity::Now, diagnosis).with_fix(
+            "Unless you have moved that key to another signer, start this one, and keep it running \
+             until your new keys are active.",
+        ));
+    }
+}
+
+fn network_address(alias: &Alias) -> Option<String> {
+    let SigningMethod::Remote(uri) = &alias.signing_method else {
+        return None;
+    };
+    let url = Url::parse(uri).ok()?;
+    Some(format!(
+        "{}:{}",
+        url.host_str()?,
+        url.port_or_known_default()?
+    ))
+}
+
+/// Says when the signer can be turned off. The operator may still need it, so this never fails the
+/// check. Call it only for a wallet whose baker is known to be connected.
+pub(super) fn check_is_replaced(
+    report: &mut Report,
+    inventory: &HostInventory,
+    client: &WalletClient<'_>,
+) {
     let has_switched = client
         .needed_keys
         .iter()
         .any(|key| key.role == KeyRole::Consensus && key.pending.is_none());
-    if !has_switched || client.needs_other_signer {
+    if !has_switched || !client.keys_elsewhere.is_empty() {
         return;
     }
 
