@@ -251,10 +251,10 @@ fn explain(verdict: Verdict, baker: &str, idle_severity: Severity) -> Option<Fin
         .with_fix(
             "Nodes that run version 0.7.0 don't report which host they sign for. Upgrade them.",
         ),
-        Verdict::WaitingForActivation => not_connected(
+        Verdict::WaitingForActivation => Finding::new(
             LocalCode::AwaitingActivation,
             Severity::Nothing,
-            "none of the wallet's keys in Quorate is an active consensus key",
+            "The wallet uses Quorate, but none of its keys there is an active consensus key yet",
         )
         .with_command(
             "Keep your current signer running until one is, and then run",

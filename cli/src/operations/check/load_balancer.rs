@@ -143,7 +143,10 @@ pub(crate) async fn probe(url: &str, managed_by: ManagedBy) -> Result<(), Findin
         );
         return Err(
             Finding::new(LocalCode::NotQuorate, Severity::Now, diagnosis).with_command(
-                format!("If it is your old signer, stop and disable it. {fix}"),
+                format!(
+                    "If it is your current signer, leave it running unless its key is enrolled in \
+                     Quorate. {fix}"
+                ),
                 command,
             ),
         );

@@ -19,9 +19,11 @@ pub(crate) fn pending(machine: &Machine) -> Option<Finding> {
     // An upgrade script may run the check between the installation and the restart.
     let diagnosis = "This node has not been restarted since Quorate was updated";
     let finding = Finding::new(LocalCode::RestartPending, Severity::Later, diagnosis).advisory();
-    let fix = "Restart one node at a time, and wait for fault tolerance to recover in between.";
+    let fix = "Restart it only while the cluster can tolerate a failure, or signing will stop.";
     if machine.is_service() {
-        return Some(finding.with_command(format!("{fix} Run"), "systemctl restart quorate"));
+        return Some(
+            finding.with_command(format!("{fix} To do so, run"), "systemctl restart quorate"),
+        );
     }
     Some(finding.with_fix(fix))
 }
