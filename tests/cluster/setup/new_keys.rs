@@ -22,9 +22,12 @@ fn setup_until_invitation(site: &Site) -> Terminal {
     let choice = "
         ... new (recommended) ... Which way? [new]: «»
         ... copy: «yes» Type the full path of a directory.
+        Directory for the copy: «/proc/usb» ...
         Directory for the copy: «$DIR/usb» warning: ... afterward.";
     let save = "
         This enrolls ... (yes/no): «yes»
+        Choose a password for the new keys: «correct horse battery»
+        Repeat the password: «correct horse» The passwords differ. Try again.
         Choose a password for the new keys: «correct horse battery»
         Repeat the password: «correct horse battery»
         Saved the new keys ... password.";

@@ -73,6 +73,25 @@ fn prompt(purpose: Purpose) -> Result<Password> {
         });
     }
 
+    loop {
+        if let Some(password) = prompt_twice(purpose)? {
+            return Ok(password);
+        }
+        match purpose {
+            // Someone in the middle of a guided command would type the next attempt into a shell.
+            Purpose::NewKeys => output::paragraph("The passwords differ. Try again."),
+            Purpose::FullKey => {
+                return Err(ExitError::new(
+                    Exit::Password,
+                    "the passwords differ; nothing was written",
+                ));
+            }
+        }
+    }
+}
+
+/// Returns the password, unless the two answers differ.
+fn prompt_twice(purpose: Purpose) -> Result<Option<Password>> {
     // If both answers are typed ahead, the first prompt receives them together.
     let typed = prompt::password(match purpose {
         Purpose::FullKey => "New password for the full key: ",
@@ -87,11 +106,5 @@ fn prompt(purpose: Purpose) -> Result<Password> {
         None => prompt::password("Repeat the password: ")?,
     };
 
-    if confirmation.as_bytes() != password.as_bytes() {
-        return Err(ExitError::new(
-            Exit::Password,
-            "the passwords differ; nothing was written",
-        ));
-    }
-    Ok(password)
+    Ok((confirmation.as_bytes() == password.as_bytes()).then_some(password))
 }

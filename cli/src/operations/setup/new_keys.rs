@@ -9,6 +9,7 @@ use node::admin::{KeyPolicyReport, KeyReports};
 use node::exit::ExitError;
 use node::input::expand_path_argument;
 use node::octez_node::OctezNode;
+use raft_store::disk;
 use status::Status;
 use tezos::PublicKeyHash;
 
@@ -75,7 +76,7 @@ pub(super) async fn enroll(
          keep offline. Choose a directory on removable storage, such as /media/usb/new-keys.",
     );
     let wallet = prompt::ask("Directory for the copy", None, "--no-key", async |text| {
-        parse_directory(text)
+        prepare_directory(text)
     })
     .await?;
 
@@ -124,12 +125,13 @@ async fn check_is_resuming(machine: &Machine, baker: &Baker) -> Result<()> {
     )))
 }
 
-fn parse_directory(text: &str) -> Result<PathBuf> {
+fn prepare_directory(text: &str) -> Result<PathBuf> {
     let dir = expand_path_argument(text).map_err(ExitError::failed)?;
     user::check_links(&dir)?;
     if !dir.is_absolute() || dir.is_file() {
         return Err(ExitError::failed("Type the full path of a directory."));
     }
+    disk::create_dir(&dir).map_err(ExitError::io)?;
     Ok(dir)
 }
 
