@@ -6,16 +6,19 @@ on:
   push:
     branches: [main]
     tags: ["v*"]
+  schedule:
+    - cron: "17 5 * * 1"
 
 permissions:
   contents: read
 
 env:
-  # The same as in the image below, and in docs/download.md.
+  # The same as in the image below, and in docs/reference/packages.md.
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
   test:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 125
     steps:
@@ -26,9 +29,21 @@ jobs:
           persist-credentials: false
       - run: make ci
 
+  # A new advisory has nothing to do with a pull request, so it doesn't block one.
+  audit:
+    if: github.event_name == 'schedule' || github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: make audit
+
   release:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test, audit]
     runs-on: ubuntu-24.04
     # Debian 12, because a program from a newer system needs a newer libc. Add its digest before the first release.
     container: rust:1.95.0-bookworm
