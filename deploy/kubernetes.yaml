@@ -1,9 +1,10 @@
-# Runs three Quorate nodes on separate machines in a Kubernetes cluster. See docs/by-hand.md for the
-# setup steps, and for what `make test-kubernetes` does and doesn't test.
+# Runs three Quorate nodes on separate machines in a Kubernetes cluster. See
+# docs/setups/kubernetes.md for the setup steps, and for what `make test-kubernetes` does and
+# doesn't test.
 #
 # The nodes prevent double signing themselves, without relying on the Services or the disruption
 # budget, but they do rely on their volumes. Never restore a volume from a snapshot, because that
-# rolls back its high watermarks. Replace the node instead (see docs/by-hand.md).
+# rolls back its high watermarks. Replace the node instead (see docs/setups/kubernetes.md).
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: quorate }
@@ -14,7 +15,7 @@ spec:
   # Bootstrapping a cluster requires all of its nodes to be running.
   podManagementPolicy: Parallel
   # With `Parallel`, a rolling update can stop a second pod while one is already down, which loses
-  # quorum. To upgrade, delete one pod at a time as described in docs/by-hand.md.
+  # quorum. To upgrade, delete one pod at a time as described in docs/setups/kubernetes.md.
   updateStrategy: { type: OnDelete }
   template:
     metadata:

@@ -8,7 +8,8 @@
 # The rules support scrape intervals of up to one minute.
 #
 # Alerts with `severity: page` need immediate attention, because your rewards or stake are at risk.
-# Those with `severity: ticket` can wait until morning. docs/runbook.md explains each alert.
+# Those with `severity: ticket` can wait until morning. docs/incidents/troubleshooting.md explains
+# each alert.
 groups:
   - name: quorate
     interval: 15s
@@ -168,7 +169,7 @@ groups:
           summary: Quorate is receiving messages that it cannot decode
           description: >-
             If a new protocol was just activated, upgrade to the latest version of Quorate. See
-            docs/protocols.md.
+            docs/reference/protocols.md.
 
       - alert: QuorateBakerSilent
         expr: |

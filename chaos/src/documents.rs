@@ -90,9 +90,14 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
 }
 
 fn markdown_pages() -> impl Iterator<Item = PathBuf> {
-    ["", "docs", "docs/dev"]
+    let folders = fs::read_dir(root().join("docs"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.is_dir());
+    [root(), root().join("docs")]
         .into_iter()
-        .flat_map(|dir| fs::read_dir(root().join(dir)).unwrap())
+        .chain(folders)
+        .flat_map(|dir| fs::read_dir(dir).unwrap())
         .map(|file| file.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
 }
@@ -115,14 +120,14 @@ fn assert_link_resolves(page: &Path, link: &str) {
 
 #[test]
 fn every_file_that_the_docs_name_exists() {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    let contents = fs::read_to_string(root().join("docs/SUMMARY.md")).unwrap();
 
     for path in markdown_pages() {
         let document = path.strip_prefix(root()).unwrap().display().to_string();
-        let is_listed = readme.contains(&format!("]({document}) |"));
+        let name = path.file_name().unwrap().display().to_string();
         assert!(
-            is_listed || !document.starts_with("docs"),
-            "{document} is missing from the table in README.md"
+            name == "SUMMARY.md" || contents.contains(&format!("/{name})")),
+            "{document} is missing from docs/SUMMARY.md"
         );
 
         let text = fs::read_to_string(&path).unwrap();
@@ -141,5 +146,49 @@ fn every_file_that_the_docs_name_exists() {
         for link in links.filter(|link| !link.starts_with("http")) {
             assert_link_resolves(&path, link);
         }
+    }
+}
+
+#[test]
+fn every_pointer_in_a_message_leads_to_the_manual() {
+    let mut source = String::new();
+    for directory in ["cli/src", "node/src", "status/src"] {
+        sources(&root().join(directory), &mut source);
+    }
+
+    let calls: Vec<_> = ["manual::page(", "manual::section("]
+        .iter()
+        .flat_map(|function| source.split(function).skip(1))
+        .collect();
+    assert!(!calls.is_empty());
+    for call in calls {
+        let (call, _) = call.split_once(')').unwrap();
+        let mut arguments = between(call, '"');
+        let name = format!("{}.md", arguments.next().unwrap());
+        let Some(page) = markdown_pages().find(|page| page.ends_with(&name)) else {
+            panic!("a message points to {name}, which does not exist");
+        };
+
+        if let Some(heading) = arguments.next() {
+            let text = fs::read_to_string(page).unwrap();
+            assert!(
+                text.contains(&format!("# {heading}\n")),
+                "{name} has no section {heading:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn every_mutant_in_the_audit_guide_exists() {
+    let source = fs::read_to_string(root().join("rules/src/mutant.rs")).unwrap();
+    let words: BTreeSet<_> = source.split(|c: char| !c.is_alphanumeric()).collect();
+
+    let guide = fs::read_to_string(root().join("docs/dev/audit-guide.md")).unwrap();
+    let last_cells = guide.lines().filter_map(|line| line.rsplit('|').nth(1));
+    let mutants: Vec<_> = last_cells.flat_map(|cell| between(cell, '`')).collect();
+    assert!(!mutants.is_empty());
+    for mutant in mutants {
+        assert!(words.contains(mutant), "there is no mutant {mutant}");
     }
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use crate::results::{Results, ScenarioOutcome, ScenarioResult, Summary, ViolationRecord};
 
 const INTRODUCTION: &str = "\
-`make chaos` generates this report. [Fault injection](chaos.md) explains the method, the invariants
-and what the tests can't show. The tests run a debug build on a busy machine, so see
-[Benchmarks](performance.md) for representative latency and failover times.";
+`make chaos` generates this report. [Fault injection](fault-injection.md) explains the method, the
+invariants and what the tests can't show. The tests run a debug build on a busy machine, so see
+[Benchmarks](benchmarks.md) for representative latency and failover times. History hashes, coverage
+and the result for each mutant are in `target/chaos`.";
 
 const SCENARIOS: &str = "\
 Each scenario runs three nodes on disks that can lose unsynced writes, while two bakers send
@@ -33,7 +34,6 @@ pub fn of(results: &Results) -> String {
         ("Scenarios with real nodes", scenarios(&results.scenarios)),
         ("Failover under load", gaps(&results.scenarios)),
         ("Simulation", simulations(results)),
-        ("Mutants", mutants(results)),
         ("Test environment", machine(results)),
     ];
     let sections = sections
@@ -41,7 +41,7 @@ pub fn of(results: &Results) -> String {
         .filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
 
     format!(
-        "# Fault-injection results\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
+        "# Reliability report\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
         summary.headline,
         sentences.collect::<Vec<_>>().join("\n"),
         sections.collect::<String>()
@@ -166,41 +166,9 @@ fn simulations(results: &Results) -> Option<String> {
             code(&range.reproduce),
             range.seeds.to_string(),
             range.failing.len().to_string(),
-            code(&range.trace_hash),
         ]
     });
-    let ranges = table(["Command", "Schedules", "Failed", "History hash"], ranges)?;
-
-    let mut counts = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
-    for (what, times) in results.simulations.iter().flat_map(|range| &range.coverage) {
-        let (group, name) = what.split_once(": ").unwrap_or(("other", what));
-        let count = counts.entry(group).or_default().entry(name).or_default();
-        *count = count.saturating_add(*times);
-    }
-
-    let counts = counts.into_iter().map(|(group, counts)| {
-        let counts = counts
-            .iter()
-            .map(|(name, times)| format!("{name} ({times})"));
-        [group.to_owned(), counts.collect::<Vec<_>>().join(", ")]
-    });
-    let counts = table(["Category", "Situations covered (occurrences)"], counts);
-    Some(format!("{ranges}\n\n{}", counts.unwrap_or_default()))
-}
-
-fn mutants(results: &Results) -> Option<String> {
-    let rows = results.mutants.iter().map(|mutant| {
-        let seed = mutant.needed.map(|seed| seed.to_string());
-        [
-            mutant.name.clone(),
-            seed.unwrap_or_else(|| "**none**".to_owned()),
-            mutant.invariants.join(", "),
-        ]
-    });
-    table(
-        ["Deliberate bug", "First seed that caught it", "Detected by"],
-        rows,
-    )
+    table(["Command", "Schedules", "Failed"], ranges)
 }
 
 fn machine(results: &Results) -> Option<String> {
@@ -339,6 +307,6 @@ mod tests {
         ] {
             assert!(report.contains(row), "{row} is not in {report}");
         }
-        assert!(!report.contains("## Mutants"), "{report}");
+        assert!(!report.contains("## Simulation"), "{report}");
     }
 }

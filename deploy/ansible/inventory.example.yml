@@ -1,5 +1,5 @@
 ---
-# Copy this file, and see docs/ansible.md for the variables. Keep the secrets in Ansible Vault.
+# Copy this file, and see docs/setups/ansible.md for the variables. Keep the secrets in Ansible Vault.
 quorate_nodes:
   hosts:
     paris:

@@ -1,5 +1,5 @@
 ---
-# Installs, upgrades and repairs a Quorate cluster. See docs/ansible.md.
+# Installs, upgrades and repairs a Quorate cluster. See docs/setups/ansible.md.
 #
 # A run that has nothing to do changes nothing. No task starts a stopped node, or changes a key that
 # is already enrolled, so no run can lift a safety stop.

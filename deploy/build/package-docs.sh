@@ -8,18 +8,36 @@ out=$1
 cd "$(dirname "$0")/../.."
 rm -rf "$out"
 mkdir -p "$out"
-for file in LICENSE ./*.md docs/*.md docs/*.svg docs/*.png docs/dev/*.md deploy/* chaos/lossyfs/README.md; do
+for file in LICENSE ./*.md docs/*.md docs/*/* deploy/* chaos/lossyfs/README.md; do
 	case $file in
 	*/lossyfs/README.md) name=lossyfs.md ;;
 	*.sh | *.service | *.timer | deploy/ansible | deploy/debian | deploy/build) continue ;;
 	*) name=${file##*/} ;;
 	esac
+	[ ! -e "$out/$name" ] || { echo "two files in the manual are named $name" >&2; exit 1; }
 	case $name in
 	*.md) sed -E 's|\]\(([^):]*/)?lossyfs/README\.md|](lossyfs.md|g; s#\]\(([^):]*/)?([^/):]+)\)#](\2)#g' "$file" >"$out/$name" ;;
 	*) cp "$file" "$out/$name" ;;
 	esac
 done
 cd "$out"
+
+# Configuration files from earlier releases mention these pages, and survive an upgrade.
+moved() { # moved OLD_PAGE NEW_PAGE...
+	page=$1.md
+	shift
+	printf '# This page has moved\n\n' >"$page"
+	for name in "$@"; do echo "- [$(sed -n '1s/^# //p' "$name.md")]($name.md)" >>"$page"; done
+}
+moved by-hand manual-install kubernetes
+moved devices hardware-signers
+moved keys key-storage tpm
+moved operations maintenance upgrade replace-node
+moved reference api
+moved runbook troubleshooting
+moved shared-key threshold-signing
+moved watching alerts status prometheus chain-monitor
+
 for link in $(grep -ohE '\]\([^):#]+[)#]' -- *.md | tr -d '])(#' | sort -u); do
 	[ -e "$link" ] || { echo "the packaged manual links to $link, which is missing from the package" >&2; exit 1; }
 done

@@ -6,6 +6,7 @@ use std::io;
 use hsm::{HsmError, HsmErrorKind};
 pub use raft_store::cause::Cause;
 use raft_store::data_dir::{DataDirError, REPLACE_ADVICE};
+use status::manual;
 
 /// An exit code, following `sysexits.h`. The systemd unit doesn't restart the node after 64, 65, 66
 /// or 77, because it would only fail the same way again.
@@ -79,7 +80,8 @@ impl ExitError {
             Cause::HistoryLost => format!(
                 "the other nodes have lost committed log entries, so they may have double signed \
                  and undone operator commands ({evidence}). Keep this node's data, which is \
-                 intact, and follow \"Lost history\" in runbook.md"
+                 intact, and follow {}",
+                manual::section("troubleshooting", "Lost history")
             ),
             Cause::NewerFormat | Cause::Removed => evidence.to_string(),
         };

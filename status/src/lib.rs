@@ -11,6 +11,7 @@ mod diagnose;
 mod facts;
 mod headline;
 mod labels;
+pub mod manual;
 mod node_diagnostics;
 mod overview;
 mod page;

@@ -3,6 +3,8 @@
 use rules::names::Address;
 use tezos::PublicKey;
 
+use crate::manual;
+
 /// Formats a duration, rounded down to the largest unit that fits at least twice.
 pub fn duration(seconds: u64) -> String {
     match seconds {
@@ -71,11 +73,15 @@ pub fn authorized_key_options<'a>(keys: impl IntoIterator<Item = &'a PublicKey>)
 }
 
 /// Instructions for running redundant bakers.
-pub const REDUNDANT_BAKERS_ADVICE: &str = "\
-    Two bakers on one key are experimental. Read two-bakers.md first: a second baker cannot \
-    reveal the first one's seed nonces.\n\
-    - Start both with `--record-state` and the same vote file.\n\
-    - Start only the second with `--pre-emptive-forge-time 0`, so that the first makes the \
-    blocks and keeps their nonces.\n\
-    - Bind each to its DAL node with `BindsTo=` and `After=`, and add `Wants=` for the baker \
-    to the DAL node's unit.";
+pub fn redundant_bakers_advice() -> String {
+    format!(
+        "Two bakers on one key are experimental. Read {} first: a second baker cannot reveal the \
+         first one's seed nonces.\n\
+         - Start both with `--record-state` and the same vote file.\n\
+         - Start only the second with `--pre-emptive-forge-time 0`, so that the first makes the \
+         blocks and keeps their nonces.\n\
+         - Bind each to its DAL node with `BindsTo=` and `After=`, and add `Wants=` for the \
+         baker to the DAL node's unit.",
+        manual::page("redundant-bakers")
+    )
+}

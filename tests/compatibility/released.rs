@@ -31,7 +31,7 @@ type Outputs = BTreeMap<String, String>;
 /// `make released` sets this variable to the directory in which to record the new release.
 const RECORD_TO: &str = "QUORATE_RELEASED";
 
-const REFERENCE: &str = include_str!("../../docs/reference.md");
+const REFERENCE: &str = include_str!("../../docs/reference/api.md");
 
 /// Enables the optional features that have their own output. Nothing listens on port 9.
 const SETTINGS: &str = r#"audit_file = "../audit.jsonl"
@@ -274,7 +274,10 @@ fn assert_outputs_documented(found: &Outputs) {
             require(&json, field);
         }
     }
-    assert!(missing.is_empty(), "docs/reference.md lacks {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "docs/reference/api.md lacks {missing:?}"
+    );
 
     let unknown: Vec<_> = metrics
         .iter()

@@ -1,5 +1,5 @@
-//! Runs the commands in `docs/keys.md` and `docs/hsm.md` on a machine with the real systemd unit
-//! and a software TPM.
+//! Runs the commands in `docs/setups/tpm.md` and `docs/setups/hsm.md` on a machine with the real
+//! systemd unit and a software TPM.
 
 use tezos::{Curve, PublicKey, SecretKey};
 
@@ -39,8 +39,8 @@ systemd-ask-password() { echo "typed-${#1}"; }
 fn step(marker: &str) -> &'static str {
     block_after(
         concat!(
-            include_str!("../../docs/keys.md"),
-            include_str!("../../docs/hsm.md")
+            include_str!("../../docs/setups/tpm.md"),
+            include_str!("../../docs/setups/hsm.md")
         ),
         marker,
     )
@@ -100,8 +100,8 @@ impl Machine {
 async fn key_files_are_locked_to_the_tpm_r32() {
     let machine = installed_machine().await;
     machine.store_new_key(Curve::Bls12_381, "quorate key import");
-    let create = step("### 1. Create the password");
-    let reencrypt = step("### 2. Re-encrypt");
+    let create = step("## 1. Create the password");
+    let reencrypt = step("## 2. Re-encrypt");
 
     // Without a TPM, nothing changes.
     machine.assert_fails(
@@ -115,7 +115,7 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     machine
         .try_paste(&reencrypt.replace("systemctl daemon-reload", "false"))
         .unwrap_err();
-    machine.paste(&[create, reencrypt, step("### 3. Delete")].concat());
+    machine.paste(&[create, reencrypt, step("## 3. Delete")].concat());
 
     machine.store_new_key(Curve::Ed25519, "quorate key import");
     machine.assert_keys_sign(2).await;
@@ -131,10 +131,10 @@ async fn key_files_are_locked_to_the_tpm_r32() {
 async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
     let machine = installed_machine().await;
     for marker in [
-        "### 1. Store the PIN",
+        "## 1. Store the PIN",
         "**For a TPM",
-        "### 3. Create a token",
-        "### 4. Add",
+        "## 3. Create a token",
+        "## 4. Add",
     ] {
         machine.paste(step(marker));
     }
@@ -153,11 +153,11 @@ async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
 async fn every_documented_way_to_store_a_key_in_an_hsm_works() {
     let machine = installed_machine().await;
     for marker in [
-        "### 1. Store the PIN",
+        "## 1. Store the PIN",
         "**For SoftHSM",
-        "### 3. Create a token",
-        "### 4. Add",
-        "### 1. Generate",
+        "## 3. Create a token",
+        "## 4. Add",
+        "## 1. Generate",
     ] {
         machine.paste(step(marker));
     }
@@ -172,18 +172,18 @@ async fn every_documented_way_to_store_a_key_in_an_hsm_works() {
     let on_other_token =
         |marker| machine.paste(&step(marker).replace("quorate", "quorate -c /other.toml"));
 
-    let output = on_other_token("### 2. Request");
+    let output = on_other_token("## 2. Request");
     let fingerprint = output
         .lines()
         .find_map(|line| line.strip_prefix("fingerprint "))
         .unwrap();
     machine.paste(&format!("FINGERPRINT={fingerprint}"));
-    machine.paste(step("### 3. Wrap"));
-    on_other_token("### 4. Store the copy");
-    machine.paste(step("### 5. Lock"));
+    machine.paste(step("## 3. Wrap"));
+    on_other_token("## 4. Store the copy");
+    machine.paste(step("## 5. Lock"));
 
     // Running this step again must not wipe the token.
-    machine.paste(step("### 3. Create a token"));
+    machine.paste(step("## 3. Create a token"));
 
     // systemd makes a new copy of a credential at each start, but the node must still remember that
     // this PIN has worked.

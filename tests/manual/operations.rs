@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operations.md` and `docs/recovery.md` that change a cluster.
+//! Runs the manual's commands for replacing a node, backing up and recovering without guidance.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,12 +7,13 @@ use tezos::Curve;
 use tokio::process::Command;
 
 use crate::keys::migrate::{block_header, start_octez_node};
-use crate::support::manual::shell_blocks;
+use crate::support::manual::{confirmed, shell_blocks};
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{World, attestation, level_round, quorate, sign_with_retry};
 
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
-const RECOVERY: &str = include_str!("../../docs/recovery.md");
+const MEMBERSHIP: &str = include_str!("../../docs/setups/manual-membership.md");
+const RECOVERY: &str = include_str!("../../docs/setups/manual-recovery.md");
+const BACKUPS: &str = include_str!("../../docs/operate/backups.md");
 
 /// The shell blocks of the page, and the values of its variables.
 struct Page {
@@ -22,10 +23,8 @@ struct Page {
 }
 
 impl Page {
-    /// Collects the shell blocks from `heading` to the end of the page.
-    fn starting_at(text: &str, heading: &str) -> Self {
-        let (_, section) = text.split_once(heading).unwrap();
-        let blocks = shell_blocks(section).into_iter().map(str::to_owned);
+    fn new(text: &str) -> Self {
+        let blocks = shell_blocks(text).into_iter().map(confirmed);
         Self {
             blocks: blocks.collect(),
             variables: BTreeMap::new(),
@@ -67,13 +66,12 @@ impl Page {
 }
 
 #[tokio::test]
-async fn the_commands_of_the_operations_page_work() {
+async fn the_manual_replacement_and_recovery_commands_work() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
 
-    let mut page = Page::starting_at(OPERATIONS, "## Change membership manually");
-    page.set("YES", "--yes");
+    let mut page = Page::new(MEMBERSHIP);
     page.set("NODE_TOML", world.node(1).config().display().to_string());
     page.set(
         "MEMBER",
@@ -98,9 +96,9 @@ async fn the_commands_of_the_operations_page_work() {
     );
 
     // Back up the watermarks.
-    let mut page = Page::starting_at(RECOVERY, "## Recover manually");
-    page.set("YES", "--yes");
-    page.set("NODE_TOML", world.node(1).config().display().to_string());
+    let mut page = Page::new(&[RECOVERY, BACKUPS].concat());
+    page.variables
+        .insert("NODE_TOML", world.node(1).config().display().to_string());
     page.set("BACKUPS", world.dir().join("backups").display().to_string());
     page.run("--keep 30").await;
 

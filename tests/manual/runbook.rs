@@ -1,5 +1,5 @@
-//! Checks `docs/runbook.md`: it covers every problem code, alert and exit code, and its commands
-//! work.
+//! Checks `docs/incidents/troubleshooting.md`: it covers every problem code, alert and exit code,
+//! and its commands work.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use tezos::Curve;
 
 use crate::support::world::World;
 
-const PAGE: &str = include_str!("../../docs/runbook.md");
+const PAGE: &str = include_str!("../../docs/incidents/troubleshooting.md");
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
 const EXITS: &str = include_str!("../../node/src/exit.rs");
 

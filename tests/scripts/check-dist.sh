@@ -17,7 +17,7 @@ for arch in amd64 arm64; do
 	# The libraries of Ubuntu 22.04 have these.
 	for newest in GLIBC_2.34 GLIBCXX_3.4.30 CXXABI_1.3.13 GCC_12.0.0; do
 		needed=$(readelf --version-info "$dir/$arch/usr/bin/quorate" | grep -o "${newest%_*}_[0-9.]*" | sort -V | tail -n 1)
-		dpkg --compare-versions "${needed#*_}" le "${newest#*_}" || { echo "$arch needs $needed, which is newer than docs/planning.md says" >&2; exit 1; }
+		dpkg --compare-versions "${needed#*_}" le "${newest#*_}" || { echo "$arch needs $needed, which is newer than docs/reference/packages.md says" >&2; exit 1; }
 	done
 	echo "the package for $arch has the files of its archive, and needs $(dpkg-deb --field "$dist"/*_$arch.deb Depends)"
 done

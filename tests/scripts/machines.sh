@@ -88,7 +88,7 @@ create() { # create MACHINE
 on() { # on MACHINE COMMANDS
 	nsenter --target "${pid[$1]}" --mount --uts --ipc --net --pid --cgroup -- \
 		env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root HOST="${host[$1]}" MEMBERS="${members:-}" KEY="${key:-}" \
-		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 NODE=10.0.0.1 YES=--yes bash -euc "cd /root; $2"
+		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 NODE=10.0.0.1 bash -euc "cd /root; $2"
 }
 
 create_machines() {

@@ -1,13 +1,13 @@
 #!/bin/bash
-# Installs Quorate with the commands of install.md or by-hand.md in the package, on three new Debian machines and one for the baker. The machines are containers
-# with their own systemd and network. Then upgrades them to a newer package, if there is one, as docs/operations.md says. Needs root.
+# Installs Quorate with the commands of install.md or manual-install.md in the package, on three new Debian machines and one for the baker. The machines are containers
+# with their own systemd and network. Then upgrades them to a newer package, if there is one, as upgrade.md says. Needs root.
 #
 #   tests/scripts/test-install.sh packages|manager|tezbake|container|firewalls PACKAGE.deb    install.md, with one way to run octez
 #   tests/scripts/test-install.sh new-keys PACKAGE.deb                                        install.md, while an old signer bakes
 #   tests/scripts/test-install.sh by-hand PACKAGE.deb [NEWER.deb]
 #
 # `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use. `container` runs the baker in
-# Podman, as baker-host.md describes. The ways in the first line import the key, replace all three nodes, and reboot the baker host.
+# Podman, as baker-container.md describes. The ways in the first line import the key, replace all three nodes, and reboot the baker host.
 set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
@@ -15,9 +15,12 @@ package=$(realpath "$2")
 newer=${3:+$(realpath "$3")}
 . tests/scripts/machines.sh
 dpkg-deb --extract "$package" "$dir/package"
-# Before version 0.3.0, install.md had the steps by hand.
-page=$dir/package/usr/share/doc/quorate/$way.md
-[ "$way" = by-hand ] && [ -e "$page" ] || page=${page%/*}/install.md
+manual=$dir/package/usr/share/doc/quorate
+page=$manual/install.md
+if [ "$way" = by-hand ]; then
+	# The manual steps were in install.md before version 0.3.0, and in by-hand.md up to 0.8.0.
+	for name in by-hand manual-install; do [ ! -e "$manual/$name.md" ] || page=$manual/$name.md; done
+fi
 healthy='^Fault tolerance: 1 node[.]$'
 
 # Prints the first code block of step N, or fails if there is none. A step starts with a numbered heading, or with a bold
@@ -34,12 +37,15 @@ octez=${way/firewalls/packages}
 octez=${octez/new-keys/packages}
 install_octez "${octez/by-hand/packages}"
 
+# Adds --yes to the commands that would prompt. Older manuals have a variable for it.
+confirmed() { sed -E 's/ [$]YES//; s/quorate (key enroll|connect) /&--yes /'; }
+
 follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/out
 	local number=$1 input=/dev/null
 	shift
 	[ "$number" != 5 ] || input=$dir/secret
 	for machine in "$@"; do
-		on "$machine" "$(step "$number")" <"$input" >"$dir/out" 2>&1 || { echo "step $number fails on $machine:"; cat "$dir/out"; exit 1; }
+		on "$machine" "$(step "$number" | confirmed)" <"$input" >"$dir/out" 2>&1 || { echo "step $number fails on $machine:"; cat "$dir/out"; exit 1; }
 		members+=$(grep -m 1 "^${host[$machine]}:7101#" "$dir/out" || true)' '
 	done
 }
@@ -76,7 +82,7 @@ shown() { # shown PATTERN: waits until the terminal of n1 shows this, and prints
 
 answer() { shown "$1" >/dev/null && echo "$2"; }
 
-container_step() { page=${page%/*}/baker-host.md step "$1"; }
+container_step() { page=$manual/baker-container.md step "$1"; }
 with_wallet_shell() { on baker "$(container_step 1)"$'\n'"$1"; }
 
 create_request_key() {

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Deploys kubernetes.yaml with the commands in docs/by-hand.md, and then restarts, evicts and
+# Deploys kubernetes.yaml with the commands in docs/setups/kubernetes.md, and then restarts, evicts and
 # replaces pods while a mock baker signs through the Service. Needs root.
 #
 #   tests/scripts/test-kubernetes.sh IMAGE.tar    the image from `make dist`
@@ -56,8 +56,8 @@ kubectl() {
 # Runs the manual's code block that contains the given text.
 follow_manual() {
 	local block
-	block=$(awk -v RS='```' -v text="$1" 'sub(/^sh\n/, "") && /kubectl/ && index($0, text)' "$root/docs/by-hand.md")
-	[ -n "$block" ] || fail "docs/by-hand.md has no commands that contain '$1'"
+	block=$(awk -v RS='```' -v text="$1" 'sub(/^sh\n/, "") && /kubectl/ && index($0, text)' "$root/docs/setups/kubernetes.md")
+	[ -n "$block" ] || fail "docs/setups/kubernetes.md has no commands that contain '$1'"
 	eval "$block"
 }
 

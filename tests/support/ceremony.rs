@@ -1,4 +1,5 @@
-//! Runs `key_ceremonies.sh`, which provisions keys in each of the ways described in `docs/hsm.md`.
+//! Runs `key_ceremonies.sh`, which provisions keys in each of the ways described in
+//! `docs/setups/hsm.md`.
 
 use std::fs;
 use std::io::Write as _;

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Gives four keys to three running nodes with a SoftHSM token each, in all ways of docs/hsm.md. tests/support/ceremony.rs sets the variables.
+# Gives four keys to three running nodes with a SoftHSM token each, in all ways of docs/setups/hsm.md. tests/support/ceremony.rs sets the variables.
 set -eu
 
 umask 077

@@ -230,7 +230,7 @@ impl Operator<'_> {
     fn all_advice(&mut self) -> io::Result<Vec<(Advice, u8)>> {
         let machines = &self.lab.machines;
         if !machines.iter().any(|machine| machine.config().exists()) {
-            // With no node left to give advice, the operator follows docs/recovery.md.
+            // With no node left to give advice, the operator follows docs/incidents/recovery.md.
             return Ok(vec![(Advice::SetupBackup, 1)]);
         }
 

@@ -14,9 +14,10 @@ pub(super) const MACHINES_MAX: u8 = 6;
 /// An operator action. Unless noted otherwise, it powers on its machines and runs on the first.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(super) enum Verb {
-    /// Runs the script of `docs/install.md`. The other machines join.
+    /// Runs the script of `docs/start/install.md`. The other machines join.
     Script,
-    /// Like `Script`, but follows `docs/shared-key.md`. The entire run uses a threshold key.
+    /// Like `Script`, but follows `docs/setups/threshold-signing.md`. The entire run uses a
+    /// threshold key.
     Split,
     /// Makes the run use a hardware signer on each machine. The listed ones join as voting-only
     /// nodes.

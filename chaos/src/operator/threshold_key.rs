@@ -1,4 +1,5 @@
-//! Follows the threshold key procedures in `docs/shared-key.md`. No node receives the full key.
+//! Follows the threshold key procedures in `docs/setups/threshold-signing.md`. No node receives the
+//! full key.
 
 use std::{fs, io};
 

@@ -9,7 +9,7 @@
 //!
 //! Start reading at [`schedule`], which drives one run through these stages. Checks that can't be
 //! made from the history alone run inside the simulator, and report *unexplained* events. For the
-//! themes and the numbered invariants, see `docs/dev/chaos.md`.
+//! themes and the numbered invariants, see `docs/dev/fault-injection.md`.
 //!
 //! **Invariant:** a run depends only on its seed. Nothing in a run may read a real clock, use the
 //! system's random numbers or iterate over a hash map.

@@ -16,6 +16,7 @@ use node::exit::ExitError;
 use node::facts::{HostReport, Roster, RosterNode, SignedMembership};
 use node::input::parse_untrusted_json;
 use rules::names::NodeName;
+use status::manual;
 use tokio::time::timeout;
 
 use super::record::{ConnectionRecord, Node};
@@ -42,7 +43,7 @@ pub(crate) enum NoRoster {
 pub(crate) enum RosterError {
     Unreachable,
     /// Continues a sentence that starts with the node's address.
-    Unusable(&'static str),
+    Unusable(String),
 }
 
 /// Asks a node for its cluster.
@@ -53,15 +54,17 @@ pub(crate) async fn roster(ops: &str) -> Result<Roster, RosterError> {
 
     match parse_untrusted_json::<Roster>(response.body.as_bytes()) {
         Ok(roster) if roster.nodes.is_empty() => Err(RosterError::Unusable(
-            "is not in a cluster yet. Finish `quorate setup` there",
+            "is not in a cluster yet. Finish `quorate setup` there".to_owned(),
         )),
-        Ok(roster) if roster.https => Err(RosterError::Unusable(
-            "requires HTTPS, which `quorate connect` does not support. See by-hand.md to connect \
-             your baker manually",
-        )),
+        Ok(roster) if roster.https => Err(RosterError::Unusable(format!(
+            "requires HTTPS, which `quorate connect` does not support. See {} to connect your \
+             baker manually",
+            manual::page("manual-install")
+        ))),
         Ok(roster) => Ok(roster),
         Err(_) => Err(RosterError::Unusable(
-            "is not a compatible Quorate node. Check the address, or upgrade Quorate there",
+            "is not a compatible Quorate node. Check the address, or upgrade Quorate there"
+                .to_owned(),
         )),
     }
 }

@@ -1,7 +1,8 @@
 //! The command line. Each command parses its arguments, calls operations and prints the result.
 //!
 //! **Invariant:** passwords and secret keys are never passed as arguments, because any local user
-//! can read those in `/proc` (R32). The invitation code is an exception; see `docs/threats.md`.
+//! can read those in `/proc` (R32). The invitation code is an exception; see
+//! `docs/reference/threat-model.md`.
 
 mod check;
 mod cluster;

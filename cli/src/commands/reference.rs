@@ -1,4 +1,5 @@
-//! Generates `docs/cli.md` from clap's command tree, so that the page always matches `--help`.
+//! Generates `docs/reference/cli.md` from clap's command tree, so that the page always matches
+//! `--help`.
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use test_kit::reference::assert_up_to_date;
@@ -15,8 +16,8 @@ This page lists the `quorate` commands and their options. The same information i
 `quorate COMMAND --help` and from the man pages, such as `man quorate-key-enroll`. Every command
 also accepts `--help`, `--version` and the [global options](#quorate).
 
-For step-by-step instructions, see [Installation](install.md) and [Operations](operations.md). For
-the settings in `node.toml`, see the [configuration reference](configuration.md).";
+For step-by-step instructions, see the [table of contents](../SUMMARY.md). For the
+settings in `node.toml`, see the [configuration reference](configuration.md).";
 
 #[test]
 fn cli_reference_is_up_to_date() {

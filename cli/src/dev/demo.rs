@@ -191,8 +191,8 @@ pub(super) fn print_closing_note() {
 }
 
 fn print_further_reading() {
-    explain("To install Quorate on three machines, see docs/install.md");
-    explain("To migrate your keys from another signer, see docs/migrate.md");
+    // The demo usually runs from a checkout, where the manual isn't installed.
+    explain("To install Quorate or migrate from another signer, start with README.md");
 }
 
 /// An attestation that the cluster has signed at round 0.

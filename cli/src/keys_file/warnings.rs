@@ -4,6 +4,7 @@
 use node::admin::KeyReports;
 use rules::command::{AUTO_MODE_FORMAT, OperatorCommand};
 use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
+use status::manual;
 use status::phrasing::join_with_and;
 use tezos::{Curve, Kind, OperationName};
 
@@ -166,8 +167,8 @@ fn unauthenticated_spending(reports: &KeyReports, key: &EnrolledKey) -> Option<S
         .find(|name| key.policy.operations.contains(name))?;
     Some(format!(
         "{hash} will allow `{operation}` while request authentication is off, so anyone who can \
-         reach a node can take your spendable balance. Give it an authorized key first (see \
-         funds.md)"
+         reach a node can take your spendable balance. Give it an authorized key first (see {})",
+        manual::page("signing-policies")
     ))
 }
 

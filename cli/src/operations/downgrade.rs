@@ -7,6 +7,7 @@
 
 use node::admin::KeyReports;
 use rules::state::SignatureMode;
+use status::manual;
 
 use crate::Result;
 use crate::local::AdminClient;
@@ -33,10 +34,11 @@ pub(super) fn note_if_irreversible(
     mut modes: impl Iterator<Item = SignatureMode>,
 ) {
     if modes.any(|mode| mode == SignatureMode::Auto) && cluster.is_none_or(can_switch_format) {
-        output::paragraph(
-            "\nThis enrolls a key with `auto` signatures, after which no node can be downgraded to \
-             0.7.0. See \"Upgrade Quorate\" in operations.md.",
-        );
+        output::paragraph(&format!(
+            "\nThis enrolls a key with `auto` signatures, after which no node can be downgraded \
+             to 0.7.0. See {}.",
+            manual::page("upgrade")
+        ));
     }
 }
 

@@ -16,8 +16,8 @@ use node::keys::secret_files;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
 use raft_store::identity::ClusterState;
-use status::Status;
 use status::phrasing::join_with_and;
+use status::{Status, manual};
 use tezos::PublicKeyHash;
 
 use super::{backups, settings};
@@ -181,8 +181,9 @@ async fn check_not_signing(machine: &Machine, status: &Status) -> Result<()> {
     Err(ExitError::failed(format!(
         "this node is in a working cluster that signs with {key}, so {UNCHANGED}\n\
          To replace this machine, run `quorate invite {}` on another node.\n\
-         To stop using Quorate, see \"Move back to octez-signer\" in migrate.md.",
-        status.own_name()
+         To stop using Quorate, see {}.",
+        status.own_name(),
+        manual::page("uninstall")
     )))
 }
 

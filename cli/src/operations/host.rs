@@ -6,6 +6,7 @@ use node::config::OPS_PORT;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::names::{Address, NodeName, PEERS_PORT};
+use status::manual;
 use status::phrasing::join_with_and;
 
 use crate::Result;
@@ -86,9 +87,10 @@ fn distinctive_host_name() -> Option<NodeName> {
 pub(crate) fn parse_local_address(text: &str) -> Result<IpAddr> {
     let address = Address::parse_user_input(text, PEERS_PORT).map_err(ExitError::failed)?;
     if !PORTS.contains(&address.port()) {
-        return Err(ExitError::failed(
-            "leave out the port; to use custom ports, see by-hand.md",
-        ));
+        return Err(ExitError::failed(format!(
+            "leave out the port; to use custom ports, see {}",
+            manual::page("manual-install")
+        )));
     }
 
     match address.ip() {
@@ -102,9 +104,13 @@ pub(crate) fn parse_local_address(text: &str) -> Result<IpAddr> {
 pub(crate) fn needs_private_address() -> ExitError {
     ExitError::new(
         Exit::Config,
-        "this node needs a private address. On a public one, anyone could request signatures.\n\
-         Connect your nodes and the baker host through a private network such as WireGuard, and \
-         use its addresses. To use HTTPS instead, see /usr/share/doc/quorate/by-hand.md.",
+        format!(
+            "this node needs a private address. On a public one, anyone could request \
+             signatures.\n\
+             Connect your nodes and the baker host through a private network such as WireGuard, \
+             and use its addresses. To use HTTPS instead, see {}.",
+            manual::page("manual-install")
+        ),
     )
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use status::{Problem, Severity, Status, numbered_list};
+use status::{Problem, Severity, Status, manual, numbered_list};
 use tezos::PublicKeyHash;
 
 use super::key::enrolled;
@@ -170,7 +170,8 @@ pub(crate) fn show_connect(machine: &Machine, when: &str, keys: &[PublicKeyHash]
     let config = machine.config()?;
     if config.signer.tls.is_some() {
         output::paragraph(&format!(
-            "\n{when} connect your baker as described in /usr/share/doc/quorate/by-hand.md."
+            "\n{when} connect your baker as described in {}.",
+            manual::page("manual-install")
         ));
         return Ok(());
     }

@@ -16,6 +16,7 @@ use node::octez_node::OctezNode;
 use raft_store::disk;
 use rules::names::NodeName;
 use rustix::fs::{Mode, OFlags};
+use status::manual;
 use tezos::PublicKeyHash;
 use toml::Value;
 use toml_edit::DocumentMut;
@@ -106,6 +107,7 @@ impl InitialConfig<'_> {
             peers = peers,
             signer = signer,
             ops = ops,
+            alerts_page = manual::page("alerts"),
         );
 
         let mut document = parse(&template)?;

@@ -60,7 +60,7 @@ async fn copying_an_ed25519_key_from_softhsm_is_an_error() {
     let tokens = Tokens::new();
     let error = send(&tokens, Curve::Ed25519).await.unwrap_err();
     assert!(error.message.contains("CKR_KEY_NOT_WRAPPABLE"), "{error}");
-    assert!(error.message.contains("docs/hsm.md"), "{error}");
+    assert!(error.message.contains("keys on its curve"), "{error}");
 }
 
 #[tokio::test]

@@ -157,7 +157,7 @@ pub(crate) fn own() -> Option<Device> {
     let text = std::env::var("QUORATE_TOKEN").ok()?;
     let own: Own = serde_json::from_str(&text).unwrap_or_else(|error| {
         panic!(
-            "QUORATE_TOKEN is wrong at column {}; see docs/hsm.md",
+            "QUORATE_TOKEN is wrong at column {}; see docs/reference/hsm-compatibility.md",
             error.column()
         )
     });

@@ -14,6 +14,7 @@ use openraft::metrics::RaftServerMetrics;
 use raft_store::data_dir::REPLACE_ADVICE;
 use raft_store::types::Types;
 use rules::NodeId;
+use status::manual;
 use tokio::time::{Instant, sleep};
 
 use super::progress::ProgressTracker;
@@ -49,7 +50,8 @@ pub(super) async fn run(
             let message = format!(
                 "this node's state has diverged from nodes {nodes:?} at log entry {entry}; leave \
                  this node stopped, or {REPLACE_ADVICE}. If those nodes were restored or lost \
-                 power together, first read \"Lost history\" in runbook.md"
+                 power together, first read {}",
+                manual::section("troubleshooting", "Lost history")
             );
             context.stop(ExitError::new(Exit::Damaged, message).with_cause(Cause::Distrusted));
         }

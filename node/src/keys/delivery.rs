@@ -32,6 +32,7 @@ use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephe
 use ring::rand::SystemRandom;
 use rules::NodeId;
 use serde::{Deserialize, Serialize};
+use status::manual;
 use tezos::{EncryptedSecretKey, PublicKeyHash, SecretKey};
 use tokio::task::spawn_blocking;
 
@@ -216,10 +217,12 @@ fn destination_dir(config: &Config) -> Result<(PathBuf, PasswordSource)> {
 }
 
 async fn open_destination_token(config: &Config) -> Result<Ceremony> {
-    let source = tokens(config).next().ok_or(
-        "the receiving node has no HSM; configure one (see docs/hsm.md), then run `quorate key \
-         send`",
-    )?;
+    let source = tokens(config).next().ok_or_else(|| {
+        format!(
+            "the receiving node has no HSM; configure one (see {}), then run `quorate key send`",
+            manual::page("hsm")
+        )
+    })?;
     open_token(config, source).await
 }
 

@@ -2,7 +2,7 @@
 //!
 //! In a keystore, a key's newest share is `<hash>.share`, and older ones are
 //! `<hash>.old-<number>.share`. The files are JSON, and all fields are public except `secret`,
-//! which is encrypted or sealed. `docs/dev/shared-keys.md` specifies the format.
+//! which is encrypted or sealed. `docs/dev/threshold-protocol.md` specifies the format.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -221,7 +221,7 @@ impl ThresholdSigner {
     /// The peer may be compromised, so this node checks for itself that the baker sent the request
     /// and that its own state has granted the message. Authentication comes first, so a forged
     /// request never occupies a waiting slot. A retirement check follows each wait, during which
-    /// this node could be fenced or removed. See also `docs/dev/shared-keys.md`.
+    /// this node could be fenced or removed. See also `docs/dev/threshold-protocol.md`.
     pub(super) async fn sign_for_peer(
         &self,
         peer: NodeId,

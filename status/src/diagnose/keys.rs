@@ -7,7 +7,7 @@ use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
 use super::{attestations, delegate, migration, refusals, registration};
-use crate::{Code, Facts, KeyFacts, Problem, Severity};
+use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
 pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
@@ -207,8 +207,11 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
 
     if facts.voters().all(|node| node.votes_only) {
         return problem.with_command(
-            "All nodes are voting-only. Start a hardware signer on one of them (see \
-             devices.md), then run this there",
+            format!(
+                "All nodes are voting-only. Start a hardware signer on one of them (see {}), \
+                 then run this there",
+                manual::page("hardware-signers")
+            ),
             "quorate setup --signer ADDRESS",
         );
     }

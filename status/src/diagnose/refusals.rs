@@ -8,7 +8,7 @@
 use tezos::Kind;
 
 use crate::phrasing::capitalize;
-use crate::{Code, Facts, Problem, Reason, RejectionStats, Severity};
+use crate::{Code, Facts, Problem, Reason, RejectionStats, Severity, manual};
 
 /// How long a refusal is reported if no signature follows. This leaves time for an alert to fire.
 const REPORTED_MINUTES: u64 = 10;
@@ -175,12 +175,17 @@ fn conflict(facts: &Facts, requests: &RejectionStats) -> Problem {
 
     let diagnosis = format!("Quorate refused to double sign a conflicting {kind} for {key}");
     let fix = if facts.shared_keys.contains(&key) {
-        "This is a threshold key, so a compromised node could now get both messages signed. \
-         Stop the second baker, or find out why yours has lost its files; see \"After a \
-         conflict\" in shared-key.md."
+        format!(
+            "This is a threshold key, so a compromised node could now get both messages signed. \
+             Stop the second baker, or find out why yours has lost its files; see {}.",
+            manual::section("threshold-signing", "After a conflict")
+        )
     } else {
-        "If your baker has just restarted, ignore this. Otherwise, stop the second baker until \
-         it has its own authorized key; see two-bakers.md."
+        format!(
+            "If your baker has just restarted, ignore this. Otherwise, stop the second baker \
+             until it has its own authorized key; see {}.",
+            manual::page("redundant-bakers")
+        )
     };
     Problem::new(Code::Conflict, Severity::Now, diagnosis)
         .with_key(key)

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use rules::state::KeyRole;
 use tezos::{Curve, PublicKeyHash};
 
-use crate::{Code, Delegate, DelegateKey, Facts, KeyFacts, Problem, Severity};
+use crate::{Code, Delegate, DelegateKey, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Returns whether a key is still waiting to be registered.
 pub(crate) fn is_unregistered(facts: &Facts, key: &KeyFacts) -> bool {
@@ -55,8 +55,11 @@ pub fn diagnose_unused_companion(
     };
     let diagnosis =
         format!("The companion key {companion} is not registered, so your baker {consequence}");
-    let fix = "Run the `set companion key` command that was printed when you created \
-               the key. If you no longer have it, see runbook.md.";
+    let fix = format!(
+        "Run the `set companion key` command that was printed when you created the key. If you \
+         no longer have it, see {}.",
+        manual::section("key-rotation", "3. Register the keys")
+    );
 
     // `Severity::Now` would suspend the monitoring pings, and so hide an outage of the baker.
     let problem = Problem::new(Code::CompanionUnregistered, Severity::Soon, diagnosis);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::storage;
 use crate::phrasing::{duration, join_with_and};
-use crate::{Code, Facts, Fault, NodeReport, Problem, Severity, StuckReason};
+use crate::{Code, Facts, Fault, NodeReport, Problem, Severity, StuckReason, manual};
 
 const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
 
@@ -251,7 +251,10 @@ fn no_alerting(facts: &Facts) -> Option<Problem> {
     let diagnosis = "No alert is set up, so you will not be notified if baking stops";
     Some(
         Problem::new(Code::NoAlert, Severity::Nothing, diagnosis).with_command(
-            "Create a check at healthchecks.io (see watching.md). On each node in turn, run",
+            format!(
+                "Create a check at healthchecks.io (see {}). On each node in turn, run",
+                manual::page("alerts")
+            ),
             "quorate setup --heartbeat-url URL",
         ),
     )

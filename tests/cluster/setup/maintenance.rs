@@ -234,7 +234,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     );
     let add = site.run(3, "key add").play(
         "Address of your baker (tz...) [$BAKER]: «$OTHER» Consensus key: same as the manager key
-        WARNING: $OTHER is your manager key, ... new-keys.md).",
+        WARNING: $OTHER is your manager key, ... /usr/share/doc/quorate/key-rotation.md).",
     );
 
     // The cluster already has an `auto` key, so the downgrade note is not repeated.

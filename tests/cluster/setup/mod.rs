@@ -45,7 +45,7 @@ const BAKER: &str = "
 
 const IMPORT: &str = "
     There are two ways ... Which way? [new]: «import»
-    WARNING: $BAKER is your manager key, ... new-keys.md).";
+    WARNING: $BAKER is your manager key, ... /usr/share/doc/quorate/key-rotation.md).";
 
 const SECRET: &str = "
     Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
@@ -62,7 +62,7 @@ const AUTHORIZED_KEY: &str = "
 /// Precedes the confirmation of a recovery that restores a key with `auto` signatures.
 const NO_DOWNGRADE: &str = r#"
     This enrolls a key with `auto` signatures, after which no node can be downgraded to 0.7.0.
-    See "Upgrade Quorate" in operations.md."#;
+    See /usr/share/doc/quorate/upgrade.md."#;
 
 const ENROLL: &str = "
     If another signer uses this key, you can be slashed for double signing.
@@ -195,7 +195,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
           expected a single http:// or https:// URL; ...
         Ping URL [later]: «»
         ... [new]: «yes» Type new or import.
-        Which way? [new]: «Import» ... new-keys.md).
+        Which way? [new]: «Import» ... /usr/share/doc/quorate/key-rotation.md).
         Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
         Your baker's secret key (hidden): «$OTHER_SECRET»
           This secret key belongs to $OTHER.
@@ -288,7 +288,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
     assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [1, 1]);
 }
 
-/// Follows "Start with one node and add two later" in `docs/operations.md`.
+/// Follows `docs/setups/single-node.md`.
 #[test]
 fn an_active_baker_can_start_with_one_node() {
     let site = Site::new();
@@ -435,7 +435,7 @@ fn copyable_key_is_transferred_between_hsms() {
         .play("... (hidden): «» ... (yes/no): «no»")
         .play(&hsm(9));
     setup
-        .play("... correct the ... hsm.md.")
+        .play("... correct the ... /usr/share/doc/quorate/hsm.md.")
         .play(&hsm(1))
         .play("The HSM does not have this key. ... (hidden):")
         .press_ctrl_c();

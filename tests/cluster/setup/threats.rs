@@ -1,5 +1,5 @@
-//! Tests the guarantees in `docs/threats.md` about a stolen join command. The handshake itself is
-//! tested in `node/src/peers/join_protocol.rs`.
+//! Tests the guarantees in `docs/reference/threat-model.md` about a stolen join command. The
+//! handshake itself is tested in `node/src/peers/join_protocol.rs`.
 
 use std::time::Duration;
 

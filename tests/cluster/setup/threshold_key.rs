@@ -1,5 +1,5 @@
-//! Follows `docs/shared-key.md` to migrate a baker from a full key to threshold keys. Machine 5 is
-//! the offline computer.
+//! Follows `docs/setups/threshold-signing.md` to migrate a baker from a full key to threshold keys.
+//! Machine 5 is the offline computer.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
 use super::site::Site;
 use crate::support::manual::block_after;
 
-const PAGE: &str = include_str!("../../../docs/shared-key.md");
+const PAGE: &str = include_str!("../../../docs/setups/threshold-signing.md");
 
 /// Returns the command that follows these words on the page, without `quorate`.
 fn documented_command(after: &str) -> String {

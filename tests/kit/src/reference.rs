@@ -16,7 +16,7 @@ const REWRITE: &str = "QUORATE_REWRITE_REFERENCE";
 )]
 pub fn assert_up_to_date(name: &str, generated: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs")
+        .join("../../docs/reference")
         .join(name);
     if env::var_os(REWRITE).is_some() {
         fs::write(path, generated).unwrap();
@@ -24,7 +24,8 @@ pub fn assert_up_to_date(name: &str, generated: &str) {
     }
 
     let stored = fs::read_to_string(path).unwrap();
-    let advice = format!("docs/{name} is out of date; run `make reference` to regenerate it");
+    let advice =
+        format!("docs/reference/{name} is out of date; run `make reference` to regenerate it");
 
     // Compare line by line first, so that a failure shows the difference rather than both pages.
     for (stored_line, generated_line) in stored.lines().zip(generated.lines()) {

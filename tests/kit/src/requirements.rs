@@ -91,7 +91,7 @@ fn abandon(missing: &str) -> ! {
     if record_skip(&format!("needs {missing}")) {
         process::exit(0);
     }
-    panic!("this test needs {missing}; see docs/dev/tests.md");
+    panic!("this test needs {missing}; see docs/dev/testing.md");
 }
 
 /// Appends to the file that an environment variable names. Returns whether the variable is set.

@@ -1,5 +1,5 @@
-//! Migrates bakers to Quorate with the commands in `docs/migrate.md`, `docs/new-keys.md` and
-//! `docs/funds.md`.
+//! Migrates bakers to Quorate with the commands in `docs/setups/import-watermarks.md`,
+//! `docs/operate/key-rotation.md` and `docs/operate/manager-operations.md`.
 
 mod connect;
 mod host;
@@ -7,17 +7,25 @@ mod other_bakers;
 mod settings;
 mod units;
 
+use std::sync::LazyLock;
+
 use serde_json::json;
 use tezos::{Curve, SecretKey, Signature};
 
 use self::host::BakerHost;
-use crate::support::manual::block_after;
+use crate::support::manual::{block_after, confirmed};
 
 const WALLET: &str = "var/tezos/.tezos-client";
 
-/// Returns the first shell block that follows `marker` in `docs/migrate.md`.
+/// Returns the first shell block that follows `marker` in the guides to moving in and back.
 fn step(marker: &str) -> &'static str {
-    block_after(include_str!("../../../docs/migrate.md"), marker)
+    static PAGES: LazyLock<String> = LazyLock::new(|| {
+        confirmed(concat!(
+            include_str!("../../../docs/setups/import-watermarks.md"),
+            include_str!("../../../docs/operate/move-back.md")
+        ))
+    });
+    block_after(&PAGES, marker)
 }
 
 /// Returns a new secret key and its public key hash.
@@ -37,25 +45,25 @@ fn local_entry<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey
 /// Follows the page until the baker is stopped, after level 502.
 fn begin_migration(host: &BakerHost, variables: &str) {
     host.paste(&format!(
-        "{}YES=--yes NODE=127.0.0.2 {variables}",
+        "{}NODE=127.0.0.2 {variables}",
         step("Set these variables")
     ));
     assert_eq!(host.attest(1), "501 old");
 
-    host.paste(step("### 1. Import"));
+    host.paste(step("## 1. Import"));
     assert_eq!(host.attest(1), "502 old");
 
     host.assert_fails(
-        &step("### 3. Enroll").replace("sleep 60", ""),
+        &step("## 3. Enroll").replace("sleep 60", ""),
         "the baker may still be running",
     );
-    host.paste(step("### 2. Stop the baker"));
+    host.paste(step("## 2. Stop the baker"));
 }
 
 /// Asserts that enrollment is refused while the old signer is running.
 fn assert_old_signer_blocks_enrollment(host: &BakerHost) {
     for old_url in ["$OLD_URL", "", "unix:/mistyped"] {
-        let enroll = format!("(OLD_URL={old_url}\n{})", step("### 3. Enroll"));
+        let enroll = format!("(OLD_URL={old_url}\n{})", step("## 3. Enroll"));
         host.assert_fails(&enroll, "still serving");
     }
 
@@ -65,11 +73,11 @@ fn assert_old_signer_blocks_enrollment(host: &BakerHost) {
 
 /// Follows the rest of the guide. The baker misses 10 levels, as the guide says it will.
 fn finish_migration(host: &BakerHost) {
-    let output = host.paste(step("### 3. Enroll"));
+    let output = host.paste(step("## 3. Enroll"));
     assert!(!output.to_lowercase().contains("warning"), "{output}");
 
     // `connect` doesn't start a baker whose wallet also has other keys.
-    if let Err(output) = host.try_paste(step("### 4. Connect")) {
+    if let Err(output) = host.try_paste(step("## 4. Connect")) {
         assert!(
             output.contains("1. [urgent] Your baker octez-baker.service is not running"),
             "{output}"
@@ -79,7 +87,7 @@ fn finish_migration(host: &BakerHost) {
     assert!(host.attest(-10).starts_with("502 lost: 409"));
     assert_eq!(host.attest(11), "513 quorate");
 
-    let output = host.paste(step("### 5. Check"));
+    let output = host.paste(step("## 5. Check"));
     assert!(output.contains("Quorate is signing"), "{output}");
     host.paste("! pgrep -a octez-signer && ! find /etc/systemd /home -path '*.wants/octez-signer*' | grep .");
 }
@@ -88,10 +96,10 @@ fn finish_migration(host: &BakerHost) {
 fn migrate_back(host: &BakerHost) {
     // The old signer must not start with stale watermarks.
     host.paste("mkdir -p $OLD; touch -d yesterday $OLD/attestation_high_watermarks");
-    host.assert_fails(step("### 5. Start"), "lacks the export");
+    host.assert_fails(step("## 5. Start"), "lacks the export");
     host.paste("rm $OLD/attestation_high_watermarks; ! systemctl is-active $SIGNER $BAKER");
 
-    for marker in ["### 2. Disable", "### 3. Export", "### 5. Start"] {
+    for marker in ["## 2. Disable", "## 3. Export", "## 5. Start"] {
         host.paste(step(marker));
     }
     assert!(host.attest(1).ends_with(" old"));
@@ -143,8 +151,8 @@ async fn a_tz4_baker_migrates_to_quorate_and_back_r42() {
     host.paste(step("For a system service"));
     finish_migration(&host);
 
-    host.paste(step("### 1. Stop the baker and"));
-    host.assert_fails(step("### 3. Export"), "still enabled");
+    host.paste(step("## 1. Stop the baker and"));
+    host.assert_fails(step("## 3. Export"), "still enabled");
     migrate_back(&host);
     host.assert_fails("quorate key enable $KEY --yes", "still serving");
     let exported = host.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
@@ -218,41 +226,38 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
     begin_migration(&host, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish_migration(&host);
 
-    let page = include_str!("../../../docs/funds.md");
+    let page = include_str!("../../../docs/operate/manager-operations.md");
     host.paste(&format!(
-        "{}KEY={hash} PAYOUTS={other} YES=--yes",
-        block_after(page, "## Manager operations")
+        "{}KEY={hash} PAYOUTS={other}",
+        block_after(page, "# Manager operations")
     ));
     for (allow, operation) in [
         ("## Vote and stake", "run whichever"),
         ("## Pay rewards", "send the funds"),
     ] {
         host.assert_fails(block_after(page, operation), "quorate key edit");
-        host.paste(block_after(page, allow));
+        host.paste(&confirmed(block_after(page, allow)));
 
         let signers = host.paste(block_after(page, operation));
         assert!(signers.lines().all(|signer| signer == "quorate"));
     }
 
     // octez-signer has never held this key, so migrating back must import it.
-    host.paste(&format!(
-        "{}YES=--yes KEY={hash}",
-        step("Set these variables")
-    ));
-    host.paste(step("### 1. Stop the baker and"));
+    host.paste(&format!("{}KEY={hash}", step("Set these variables")));
+    host.paste(step("## 1. Stop the baker and"));
     let secret = "grep -o 'unencrypted:edsk[^\"]*' $WALLET/before-quorate-1/secret_keys";
     host.paste(&format!(
         "{secret} | {{\n{}}}",
-        step("### 4. Import any missing")
+        step("## 4. Import any missing")
     ));
     migrate_back(&host);
 }
 
-/// Follows `docs/new-keys.md`. Until the new keys are active, `signer` signs.
+/// Follows `docs/operate/key-rotation.md`. Until the new keys are active, `signer` signs.
 fn rotate(host: &BakerHost, new: &[(&str, SecretKey); 2], options: &str, signer: &str) {
-    let page = include_str!("../../../docs/new-keys.md");
+    let page = include_str!("../../../docs/operate/key-rotation.md");
     host.paste(block_after(page, "## Generate the keys with Octez"));
-    let rotate = block_after(page, "### 1. Create")
+    let rotate = block_after(page, "## 1. Create")
         .trim()
         .replace(" --generate", "");
     let output = host.paste(&format!(
@@ -324,7 +329,7 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
 
     host.assert_fails(
         "quorate key import --file ~tezos/.tezos-client/secret_keys --name baker",
-        "new-keys.md",
+        "key-rotation.md",
     );
     rotate(
         &host,

@@ -193,7 +193,7 @@ async fn the_dal_binding_survives_a_restart_of_the_packaged_baker() {
         "echo 'RUNTIME_OPTS=\"--dal-node http://127.0.0.1:10732\"' >>/etc/default/octez-baker",
     );
     host.paste(block_after(
-        include_str!("../../../docs/two-bakers.md"),
+        include_str!("../../../docs/setups/redundant-bakers.md"),
         "### DAL node failures",
     ));
     enroll(&host, &hash, "$WALLET");

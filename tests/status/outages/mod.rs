@@ -23,7 +23,7 @@ use crate::support::world::{World, attestation, directory, level_round};
 use recording::{MINUTE, Recording};
 
 const RULES: &str = include_str!("../../../deploy/quorate.rules.yaml");
-const MONITORING_PAGE: &str = include_str!("../../../docs/watching.md");
+const MONITORING_PAGE: &str = include_str!("../../../docs/setups/prometheus.md");
 
 /// The scrapes at which each outage starts and ends, and the last one.
 const START: usize = 6;
@@ -64,7 +64,7 @@ enum Outage {
 /// An outage and the alerts that it must trigger.
 struct Case {
     outage: Outage,
-    /// For outages that page, this appears in the table in `docs/watching.md`.
+    /// For outages that page, this appears in the table in `docs/setups/prometheus.md`.
     description: &'static str,
     /// The alert that pages the operator.
     page: Option<&'static str>,
@@ -318,7 +318,7 @@ fn each_outage_fires_the_expected_alerts_promptly() {
     println!("{table}");
     assert!(
         MONITORING_PAGE.contains(&table),
-        "docs/watching.md needs this table:\n{table}"
+        "docs/setups/prometheus.md needs this table:\n{table}"
     );
 }
 

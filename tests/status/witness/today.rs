@@ -22,7 +22,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
         let mut facts = bakery.chain.facts();
         facts.baker = Some((DELEGATE.parse().unwrap(), bakery.key.hash()));
         // Baking rights are only visible with the access list from the manual.
-        facts.access_list = include_str!("../../../docs/watching.md");
+        facts.access_list = include_str!("../../../docs/reference/chain-monitor.md");
         facts.rights = vec![first + 3, first + 5, first + 6, first + 19];
         facts.baked = vec![first + 3, first + 6, 2 * CYCLE];
     }

@@ -1,5 +1,5 @@
 //! The soak test upgrades one cluster and keeps it baking at Mainnet's pace, while injecting one
-//! fault at a time. See `docs/dev/chaos.md` for its targets.
+//! fault at a time. See `docs/dev/fault-injection.md` for its targets.
 
 mod baker;
 mod faults;

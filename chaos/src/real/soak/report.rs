@@ -42,7 +42,7 @@ pub(super) fn render(
     };
 
     let summary = format!(
-        "`make chaos-long SOAK=yes` generates this section; see [the method](chaos.md#soak-test).\n\
+        "`make chaos-long SOAK=yes` generates this section; see [the method](fault-injection.md#soak-test).\n\
          One cluster was upgraded from {} to {} and ran for {} minutes with seed {seed}.\n\
          It went through {} faults, and refused {} requests to double sign after the upgrade.",
         observed.earlier_version,

@@ -10,7 +10,7 @@ use tezos::Round;
 use crate::Result;
 use crate::keys_file::describe;
 use crate::local::with_node;
-use crate::operations::key::shares::EXPERIMENTAL;
+use crate::operations::key::shares::experimental_notice;
 use crate::ui::{Style, Table, Text, output};
 
 pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
@@ -39,7 +39,7 @@ pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
         print_key(key, has_competing_cluster);
     }
     if reports.keys.iter().any(|key| key.shared.is_some()) {
-        output::paragraph(EXPERIMENTAL);
+        output::paragraph(&experimental_notice());
     }
     Ok(())
 }

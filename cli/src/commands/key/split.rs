@@ -12,7 +12,7 @@ use tezos::sanitize::shell_quote;
 use crate::Result;
 use crate::commands::shared::path;
 use crate::operations::key::registration;
-use crate::operations::key::shares::EXPERIMENTAL;
+use crate::operations::key::shares::experimental_notice;
 use crate::operations::key::split::{Split, SplitReport};
 use crate::ui::{Style, Text, output};
 
@@ -119,7 +119,7 @@ impl SplitArgs {
                 file.map(shell_quote).unwrap_or_default()
             ));
         }
-        output::paragraph(EXPERIMENTAL);
+        output::paragraph(&experimental_notice());
         Ok(())
     }
 }

@@ -4,8 +4,8 @@
 //! requests. Each of the cluster's keys lists the authorized keys that it accepts.
 
 use node::facts::RosterKey;
-use status::Severity;
 use status::phrasing::join_with_and;
+use status::{Severity, manual};
 use tezos::sanitize::shell_quote;
 use tezos::{PublicKey, PublicKeyHash};
 
@@ -17,9 +17,13 @@ use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Wallet};
 
 /// For a threshold key (`RosterKey::shared`), there's no command to paste. Editing its policy alone
 /// would revoke the old authorized key before the nodes trust the new one, so nobody could sign.
-const THRESHOLD_KEY_ADVICE: &str = "A threshold key must have only one baker, so stop any other \
-     baker permanently. Then follow \"Rotate the authorized key\" in shared-key.md, which starts \
-     with `quorate key trust` on every node, and check again.";
+fn threshold_key_advice() -> String {
+    format!(
+        "A threshold key must have only one baker, so stop any other baker permanently. Then \
+         follow {}, which starts with `quorate key trust` on every node, and check again.",
+        manual::section("threshold-signing", "Rotate the authorized key")
+    )
+}
 
 const FIRST_KEY_WARNING: &str = "Adding a key's first authorized key turns request authentication \
      on, so bakers without it will be refused. If other bakers use that key, add their \
@@ -101,7 +105,7 @@ fn no_authorized_key(wallet: &Wallet, keys: &[&RosterKey]) -> Finding {
         shell_quote(&wallet.dir)
     );
     if keys.iter().any(|key| key.shared) {
-        return finding.with_fix(format!("{create}\n{THRESHOLD_KEY_ADVICE}"));
+        return finding.with_fix(format!("{create}\n{}", threshold_key_advice()));
     }
     finding.with_command(
         format!("{create}\n{FIRST_KEY_WARNING}\nThen run this on a node for each key"),
@@ -123,7 +127,8 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
 
     if keys.iter().any(|key| key.shared) {
         return finding.with_fix(format!(
-            "The key to authorize is {public_key}.\n{THRESHOLD_KEY_ADVICE}"
+            "The key to authorize is {public_key}.\n{}",
+            threshold_key_advice()
         ));
     }
 

@@ -15,7 +15,7 @@ use rules::state::KeyRole;
 use status::phrasing::{duration, join_with_and};
 use status::{
     Code, DelegateKey, Headline, Problem, Severity, Status, diagnose_registered_keys,
-    diagnose_unused_companion,
+    diagnose_unused_companion, manual,
 };
 use tezos::{ChainId, Level, OperationName, PublicKeyHash};
 
@@ -312,8 +312,10 @@ impl Cluster<'_> {
 
         let step = match self.keys.signers.first() {
             Some(address) => format!("configure it to listen only at {address}"),
-            None => "move it as described in devices.md, and run `quorate setup --signer ADDRESS`"
-                .to_owned(),
+            None => format!(
+                "move it as described in {}, and run `quorate setup --signer ADDRESS`",
+                manual::page("hardware-signers")
+            ),
         };
         let mut fix = format!("If that signer serves this node's device, keep it: {step}.");
         if !finding.problem.fix.is_empty() {

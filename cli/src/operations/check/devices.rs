@@ -10,8 +10,8 @@ use std::time::Duration;
 use node::config::SignerAddress;
 use node::exit::ExitError;
 use node::keys::device::listeners::diagnose_exposure;
-use status::Severity;
 use status::phrasing::join_with_or;
+use status::{Severity, manual};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -174,7 +174,9 @@ fn unprotected(signer: &SignerAddress) -> Option<Finding> {
     };
     let diagnosis = format!("Every user on this host can reach the signer at {signer}");
     Some(
-        Finding::new(LocalCode::DeviceUnprotected, severity, diagnosis)
-            .with_fix("Add the firewall rule in /usr/share/doc/quorate/devices.md."),
+        Finding::new(LocalCode::DeviceUnprotected, severity, diagnosis).with_fix(format!(
+            "Add the firewall rule in {}.",
+            manual::page("hardware-signers")
+        )),
     )
 }

@@ -198,7 +198,7 @@ mod tests {
     /// Each release records its check codes from the reference.
     #[test]
     fn every_documented_check_code_exists() {
-        let reference = include_str!("../../../../docs/reference.md");
+        let reference = include_str!("../../../../docs/reference/api.md");
         let (_, rest) = reference.split_once("\n## Check codes\n").unwrap();
         let (section, _) = rest.split_once("\n## ").unwrap();
 

@@ -4,8 +4,8 @@
 //! with the same credentials, and could be on the same chain. A baker's keys are *stale* if its
 //! wallet has changed since it started.
 
-use status::Severity;
 use status::phrasing::join_with_and;
+use status::{Severity, manual};
 
 use super::attribution::should_attest;
 use super::finding::{Finding, LocalCode};
@@ -53,10 +53,14 @@ fn duplicate(bakers: [&BakerInstance<'_>; 2]) -> Finding {
              it may still have the secret key and double sign.",
             baker.name()
         )),
-        None => Finding::new(LocalCode::DuplicateBaker, Severity::Now, diagnosis).with_fix(
-            "Stop and disable one of them. Unless each has its own authorized key, the cluster \
-             can't tell them apart, and they could harm consensus. See two-bakers.md.",
-        ),
+        None => {
+            let fix = format!(
+                "Stop and disable one of them. Unless each has its own authorized key, the \
+                 cluster can't tell them apart, and they could harm consensus. See {}.",
+                manual::page("redundant-bakers")
+            );
+            Finding::new(LocalCode::DuplicateBaker, Severity::Now, diagnosis).with_fix(fix)
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use node::config::Config;
 use node::exit::{Cause, Exit, ExitError};
 use raft_store::data_dir::REPLACE_ADVICE;
-use status::{Code, Headline, Outlook, Severity};
+use status::{Code, Headline, Outlook, Severity, manual};
 use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
@@ -131,9 +131,12 @@ fn lost_history(config: &Config) -> Finding {
     let diagnosis = "This node stopped because the other nodes have lost committed log entries. \
                      They may have double signed, and undone operator commands such as `key disable`";
     Finding::new(LocalCode::HistoryLost, Severity::Stake, diagnosis).with_command(
-        "This node's data is intact, so keep it. Do not recover a cluster from it, because the \
-         other nodes are still signing. Follow \"Lost history\" in runbook.md, which starts by \
-         reading what they have forgotten",
+        format!(
+            "This node's data is intact, so keep it. Do not recover a cluster from it, because \
+             the other nodes are still signing. Follow {}, which starts by reading what they \
+             have forgotten",
+            manual::section("troubleshooting", "Lost history")
+        ),
         format!(
             "quorate watermarks export --data-dir {}",
             shell_quote(&config.data_dir)

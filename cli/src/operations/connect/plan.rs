@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use node::exit::ExitError;
 use status::Severity;
-use status::phrasing::REDUNDANT_BAKERS_ADVICE;
+use status::phrasing::redundant_bakers_advice;
 use tezos::PublicKeyHash;
 
 use super::change::{AliasImport, Change};
@@ -75,7 +75,7 @@ impl Plan {
                 change.restart_if_safe(signers);
             }
             if target.has_baker_on_other_host() {
-                plan.notes.push(format!("\n{REDUNDANT_BAKERS_ADVICE}"));
+                plan.notes.push(format!("\n{}", redundant_bakers_advice()));
             }
             match change.manual_steps(signers) {
                 Some(steps) => {

@@ -6,6 +6,7 @@
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
+use status::manual;
 use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
@@ -102,9 +103,10 @@ pub(super) fn assign_keys<'a>(
 fn no_key_in_use(keys: &[PublicKeyHash]) -> ExitError {
     let message = format!(
         "no baker on this host uses {}.\n\
-         Add `--key KEY` for each key that this baker should use. If another baker already \
-         uses that key, read two-bakers.md first.",
-        join_with_and(keys)
+         Add `--key KEY` for each key that this baker should use. If another baker already uses \
+         that key, read {} first.",
+        join_with_and(keys),
+        manual::page("redundant-bakers")
     );
     ExitError::new(Exit::Config, message)
 }

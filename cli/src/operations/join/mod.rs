@@ -15,8 +15,8 @@ use node::exit::ExitError;
 use node::peers::invitation::{JoinRequest, JoinResponse, JoiningNode};
 use raft_store::replica::system_clock;
 use rules::names::{Address, NodeName, PEERS_PORT, Version};
-use status::Status;
 use status::phrasing::duration;
+use status::{Status, manual};
 
 use self::inviter::InviterClient;
 use super::host::{self, HostOptions};
@@ -226,9 +226,9 @@ impl Join {
 
         if response.has_shares {
             output::paragraph(&format!(
-                "{} uses a threshold key. This node needs its own share from a new split; see \
-                 \"Replace a node\" in shared-key.md.",
-                response.host
+                "{} uses a threshold key. This node needs its own share from a new split; see {}.",
+                response.host,
+                manual::section("threshold-signing", "Replace a node")
             ));
         }
 

@@ -22,7 +22,7 @@ use rules::change::{Intent, Resume, plan};
 use rules::command::{OperatorCommand, REDUNDANT_BAKERS_FORMAT};
 use rules::state::{EnrolledKey, Policy};
 use serde::Serialize;
-use status::phrasing::REDUNDANT_BAKERS_ADVICE;
+use status::phrasing::redundant_bakers_advice;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::dropped_items;
@@ -329,7 +329,8 @@ fn lockout_warning(key: &RosterKey, authorized_keys: &BTreeSet<PublicKeyHash>) -
 fn print_second_baker_advice(roster: Option<&Roster>) {
     if roster.is_some_and(|roster| roster.log_format >= REDUNDANT_BAKERS_FORMAT) {
         output::paragraph(&format!(
-            "If the new authorized key is for a second baker:\n{REDUNDANT_BAKERS_ADVICE}"
+            "If the new authorized key is for a second baker:\n{}",
+            redundant_bakers_advice()
         ));
     } else {
         output::danger("do not start a second baker until all nodes run this version");

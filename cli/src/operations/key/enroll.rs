@@ -22,7 +22,7 @@ use super::apply::check_signature_modes;
 use super::change::nothing_changed;
 use super::dropped_items;
 use super::observation_period::first_level;
-use super::shares::EXPERIMENTAL;
+use super::shares::experimental_notice;
 use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
@@ -82,7 +82,7 @@ impl Enroll {
             );
         }
         if keys.iter().any(|key| reports.has_share(*key)) {
-            output::paragraph(EXPERIMENTAL);
+            output::paragraph(&experimental_notice());
         }
 
         let steps = enrollments.iter().cloned().map(Step::enroll).collect();

@@ -72,7 +72,7 @@ impl KeystoreNumber {
 pub(crate) struct StoredSecrets {
     /// Each key, with a note on where it is and what to do next.
     pub(crate) keys: Vec<(StoredKey, String)>,
-    pub(crate) notes: Vec<&'static str>,
+    pub(crate) notes: Vec<String>,
 }
 
 /// A stored key, as `--json` prints it.

@@ -20,7 +20,7 @@ use status::Facts;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::keystore::{StoredKey, StoredSecrets, facts_or_empty, full_key_files};
-use super::shares::{EXPERIMENTAL, UNEXPECTED_SHARE};
+use super::shares::{UNEXPECTED_SHARE, experimental_notice};
 use crate::Result;
 use crate::local::{AdminClient, runtime};
 use crate::ui::output;
@@ -85,7 +85,7 @@ impl ShareImport {
             "Once the other nodes have their shares, run `quorate key enroll`, or `quorate key \
              check` if the key is already enrolled."
         };
-        stored.notes = vec![next_step, EXPERIMENTAL];
+        stored.notes = vec![next_step.to_owned(), experimental_notice()];
         Ok(stored)
     }
 

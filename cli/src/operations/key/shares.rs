@@ -9,13 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use node::cluster::NodeShares;
 use node::keys::share::{HeldShares, ShareReport, resplit_command};
 use rules::NodeId;
+use status::manual;
 use tezos::PublicKeyHash;
 
 use super::node_names::NodeNames;
 
 /// Printed by the commands that create, store, enroll or list a threshold key.
-pub(crate) const EXPERIMENTAL: &str = "Threshold keys are experimental: no cryptographer outside \
-     the project has reviewed them. See shared-key.md.";
+pub(crate) fn experimental_notice() -> String {
+    format!(
+        "Threshold keys are experimental: no cryptographer outside the project has reviewed \
+         them. See {}.",
+        manual::page("threshold-signing")
+    )
+}
 
 /// The name of the full key's file if `--whole-key` doesn't give one.
 pub(super) const FULL_KEY_FILE: &str = "whole.key";

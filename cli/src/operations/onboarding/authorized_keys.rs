@@ -11,6 +11,7 @@
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
 use rules::state::Policy;
+use status::manual;
 use status::phrasing::join_with_and;
 use tezos::PublicKey;
 
@@ -111,7 +112,8 @@ pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
     } else {
         // This can't be an error, because scripts for earlier versions don't pass the option.
         output::danger(&format!(
-            "{UNAUTHENTICATED} See `--authorized-key`, and \"Request authentication\" in funds.md."
+            "{UNAUTHENTICATED} See `--authorized-key`, and {}.",
+            manual::section("signing-policies", "Request authentication")
         ));
     }
 }

@@ -14,6 +14,7 @@ use node::exit::ExitError;
 use node::keys::device::UpstreamTransport as _;
 use node::keys::device::listeners::Listener;
 use node::keys::secret_files;
+use status::manual;
 use tezos::PublicKeyHash;
 use tokio::time::timeout;
 use toml_edit::{Array, Table};
@@ -131,10 +132,11 @@ fn suggest_signer(machine: &Machine, key: PublicKeyHash) -> Result<SignerAddress
     let recommended =
         SignerAddress::Http((Ipv4Addr::LOCALHOST, SignerAddress::RECOMMENDED_PORT).into());
     let Some(address) = found else {
-        remark(
+        remark(&format!(
             "No signer on this machine has the key.\n\
-             To start one, see /usr/share/doc/quorate/devices.md.",
-        );
+             To start one, see {}.",
+            manual::page("hardware-signers")
+        ));
         return Ok(recommended);
     };
     if let Err(problem) = address.check_port() {
@@ -254,10 +256,11 @@ pub(super) async fn connect(
     keystore.insert("keys", keys.into());
     reconfigure::add_keystore(machine, keystore).await?;
 
-    remark(
+    remark(&format!(
         "Connected to the signer. Any other client could use it to double sign.\n\
-         See devices.md for a firewall rule that admits only Quorate.",
-    );
+         See {} for a firewall rule that admits only Quorate.",
+        manual::page("hardware-signers")
+    ));
     Ok(())
 }
 

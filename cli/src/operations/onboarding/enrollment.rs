@@ -12,7 +12,7 @@ use node::admin::KeyReports;
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
-use status::DelegateKey;
+use status::{DelegateKey, manual};
 use tezos::{OperationName, PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -126,7 +126,8 @@ impl<'a> PendingEnrollment<'a> {
             output::danger(&format!(
                 "{manager} is your manager key, which controls all your funds and can never be \
                  replaced. If you import it, anyone who steals or breaks into a node can take \
-                 them. To keep it off the nodes, bake with new keys instead (see new-keys.md)."
+                 them. To keep it off the nodes, bake with new keys instead (see {}).",
+                manual::page("key-rotation")
             ));
         }
         Ok(())

@@ -6,6 +6,7 @@ use node::exit::ExitError;
 use node::input;
 use node::keys::delivery::tokens;
 use raft_store::disk;
+use status::manual;
 use toml_edit::Table;
 
 use crate::Result;
@@ -66,7 +67,8 @@ async fn try_login(machine: &Machine, module: &Path) -> Result<()> {
         prompt::remark(&format!(
             "{error}\n\
              Take care: an HSM locks after a few wrong PINs.\n\
-             If the library needs a device, directory or environment variable, see hsm.md."
+             If the library needs a device, directory or environment variable, see {}.",
+            manual::page("hsm")
         ));
     }
     Ok(())

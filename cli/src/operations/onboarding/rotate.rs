@@ -13,8 +13,8 @@ use node::octez_node::OctezNode;
 use raft_store::disk;
 use rules::state::KeyRole;
 use serde_json::json;
-use status::DelegateKey;
 use status::phrasing::join_with_and;
+use status::{DelegateKey, manual};
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
@@ -225,8 +225,9 @@ impl Rotate {
         }
         if keys.is_empty() {
             let message = format!(
-                "{} has no key named `consensus` or `companion`; see new-keys.md",
-                path.display()
+                "{} has no key named `consensus` or `companion`; see {}",
+                path.display(),
+                manual::page("key-rotation")
             );
             return Err(ExitError::new(Exit::Config, message));
         }

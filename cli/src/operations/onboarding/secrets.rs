@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
 use node::input::{self, CONFIG_BYTES_MAX};
+use status::manual;
 use tezos::{PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
@@ -271,10 +272,11 @@ async fn offer_hsm(machine: &Machine, key: PublicKeyHash) -> Result<bool> {
     if is_loaded {
         remark("Found the key in the HSM.");
     } else {
-        remark(
-            "The HSM does not have this key. To import or seal it, see hsm.md.\n\
+        remark(&format!(
+            "The HSM does not have this key. To import or seal it, see {}.\n\
              If you paste the key here, it will be stored in a key file instead.",
-        );
+            manual::page("hsm")
+        ));
     }
     Ok(is_loaded)
 }

@@ -14,8 +14,8 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::peers::probe::fetch_fingerprint;
 use rules::change::{Intent, Resume};
-use status::Status;
 use status::phrasing::{join_with_and, join_with_or};
+use status::{Status, manual};
 use tezos::PublicKeyHash;
 
 use super::restore::{describe_age, restore};
@@ -198,11 +198,14 @@ pub(crate) fn check_backups(backups: &[PathBuf]) -> Result<()> {
 pub(crate) fn needs_backup() -> ExitError {
     ExitError::new(
         Exit::Config,
-        "this machine has no watermarks to recover from. If a node has survived, run this command \
-         there.\n\
-         Otherwise, pass your copy of a node's /var/lib/quorate-backups: quorate recover --backup \
-         DIR\n\
-         If you have no backup either, see recovery.md.",
+        format!(
+            "this machine has no watermarks to recover from. If a node has survived, run this \
+             command there.\n\
+             Otherwise, pass your copy of a node's /var/lib/quorate-backups: quorate recover \
+             --backup DIR\n\
+             If you have no backup either, see {}.",
+            manual::page("recovery")
+        ),
     )
 }
 
@@ -257,7 +260,8 @@ async fn prepare(
     if let Err(error) = old.enrollments(first_levels(octez_node).await?) {
         return Err(ExitError::failed(format!(
             "{UNCHANGED} These keys need a manual recovery with `quorate cluster recover` (see \
-             recovery.md):\n{error}"
+             {}):\n{error}",
+            manual::page("manual-recovery")
         )));
     }
 
@@ -323,8 +327,9 @@ fn check_no_threshold_key(old: &OldCluster) -> Result<()> {
     };
     Err(ExitError::failed(format!(
         "{UNCHANGED} {} is a threshold key, so a single node cannot sign with it.\n\
-         Keep the full key offline, and see \"Recover from quorum loss\" in shared-key.md.",
-        key.public_key_hash
+         Keep the full key offline, and see {}.",
+        key.public_key_hash,
+        manual::section("threshold-signing", "Recover from quorum loss")
     )))
 }
 

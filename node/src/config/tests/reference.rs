@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from `deploy/node.toml`.
+//! Generates `docs/reference/configuration.md` from `deploy/node.toml`.
 //!
 //! Blank lines divide the example file into paragraphs. Each is either a `## Heading`, or a
 //! Markdown comment followed by the TOML that it describes. `# name = value` is presented as a
@@ -19,7 +19,7 @@ const INTRODUCTION: &str = "\
 <!-- Generated from deploy/node.toml. Edit that file, then run `make reference`. -->
 
 This page describes every node setting. It is also available as an
-[annotated example file](../deploy/node.toml).";
+[annotated example file](../../deploy/node.toml).";
 
 #[test]
 fn configuration_reference_is_up_to_date() {
@@ -167,7 +167,7 @@ fn markdown(comment: &[&str]) -> String {
     while let Some((before, rest)) = text.split_once("docs/")
         && let Some((name, after)) = rest.split_once(".md")
     {
-        text = format!("{before}[{name}.md]({name}.md){after}");
+        text = format!("{before}[{name}.md](../{name}.md){after}");
     }
     text
 }

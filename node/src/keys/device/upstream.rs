@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use status::manual;
 use tezos::PublicKeyHash;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::time::{Instant, timeout};
@@ -261,7 +262,8 @@ fn describe_failed_check(hash: &PublicKeyHash, error: &UpstreamError) -> String 
         ),
         _ => format!(
             "failed its health check for {hash} ({error}); plug in and unlock the device that \
-             holds this key (see docs/devices.md)"
+             holds this key (see {})",
+            manual::page("hardware-signers")
         ),
     }
 }

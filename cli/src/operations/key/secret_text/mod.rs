@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use node::input::{self, starts_secret_key};
 use node::keys::share_file::ShareFile;
 use serde::Deserialize;
+use status::manual;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
 
@@ -106,7 +107,7 @@ fn single_key(text: &str) -> Result<Secret, String> {
     let Some(secret) = keys.pop() else {
         return Err(match error {
             Some(error) => error.to_string(),
-            None => explain_missing_key(text).to_owned(),
+            None => explain_missing_key(text),
         });
     };
 
@@ -177,28 +178,37 @@ fn parse(text: &str) -> Result<Secret, ParseError> {
 }
 
 /// Guesses what the operator provided instead of a secret key, and says where to find the key.
-fn explain_missing_key(text: &str) -> &'static str {
+fn explain_missing_key(text: &str) -> String {
     if text.trim().is_empty() {
-        "the input is empty; copy the secret key again"
+        "the input is empty; copy the secret key again".to_owned()
     } else if text.contains("ledger:") {
-        "this key is in a device and cannot be exported; to give your baker new keys instead, see \
-         docs/new-keys.md"
+        format!(
+            "this key is in a device and cannot be exported; to give your baker new keys \
+             instead, see {}",
+            manual::page("key-rotation")
+        )
     } else if contains_any(text, &["http:", "https:", "tcp:", "unix:", "remote:"]) {
-        "this is the address of another signer. Import the key from the secret_keys file on that \
-         machine. A TezSign or other hardware signer cannot export its key; see docs/new-keys.md"
+        format!(
+            "this is the address of another signer. Import the key from the secret_keys file on \
+             that machine. A TezSign or other hardware signer cannot export its key; see {}",
+            manual::page("key-rotation")
+        )
     } else if contains_any(text, &PUBLIC_KEY_PREFIXES) {
         "this is a public key; use Octez's secret_keys file, or `octez-client show address ALIAS \
          -S`"
+        .to_owned()
     } else if contains_any(text, &["tz1", "tz2", "tz3", "tz4"]) {
         "this is the hash of a public key; use Octez's secret_keys file, or `octez-client show \
          address ALIAS -S`"
+            .to_owned()
     } else if text.contains("-----BEGIN") {
-        "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk"
+        "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk".to_owned()
     } else if (12..=24).contains(&text.split_whitespace().count()) {
         "this looks like a seed phrase; run `octez-client import keys from mnemonic ALIAS` first, \
          then `octez-client show address ALIAS -S`"
+            .to_owned()
     } else {
-        "this is not a secret key; Tezos keys start with edsk, spsk, p2sk or BLsk"
+        "this is not a secret key; Tezos keys start with edsk, spsk, p2sk or BLsk".to_owned()
     }
 }
 
