@@ -23,23 +23,21 @@ pub(super) struct Latencies {
 impl Latencies {
     /// Adopts new measurements, unless they differ only by jitter. A steady latency right at one of
     /// the policy's thresholds would otherwise cross it at some random moment.
-    pub(super) fn update(&mut self, new: Self) {
-        let is_close = |old: Duration, new: Duration| old.abs_diff(new) < JITTER;
-        let is_steady = |&node: &NodeId| {
-            let has_steady_keystore = match (self.keystore(node), new.keystore(node)) {
-                (Some(old), Some(new)) => is_close(old, new),
-                (old, new) => old == new,
+    pub(super) fn update(&mut self, mut new: Self) {
+        for (node, latency) in &mut new.nodes {
+            let Some(old) = self.nodes.get(node) else {
+                continue;
             };
-            let mut peers = self.nodes.keys();
-            has_steady_keystore
-                && is_close(self.disk(node), new.disk(node))
-                && peers.all(|&peer| is_close(self.rtt(node, peer), new.rtt(node, peer)))
-        };
 
-        let has_same_voters = self.quorum == new.quorum && self.nodes.keys().eq(new.nodes.keys());
-        if !has_same_voters || !self.nodes.keys().all(is_steady) {
-            *self = new;
+            latency.disk = without_jitter(Some(old.disk), latency.disk);
+            latency.keystore = latency
+                .keystore
+                .map(|time| without_jitter(old.keystore, time));
+            for (peer, rtt) in &mut latency.rtts {
+                *rtt = without_jitter(old.rtts.get(peer).copied(), *rtt);
+            }
         }
+        *self = new;
     }
 
     pub(super) fn disk(&self, node: NodeId) -> Duration {
@@ -114,6 +112,10 @@ impl Latencies {
     }
 }
 
+fn without_jitter(old: Option<Duration>, new: Duration) -> Duration {
+    old.filter(|old| old.abs_diff(new) < JITTER).unwrap_or(new)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,6 +128,8 @@ mod tests {
         {
             let latency = Latency {
                 disk: Duration::from_millis(measured_ms),
+                // Another measurement changes every time.
+                keystore: Some(Duration::from_secs(measured_ms)),
                 ..Latency::default()
             };
             latencies.update(Latencies {
