@@ -44,7 +44,7 @@
 
     - name: Connect the baker
       ansible.builtin.import_tasks: tasks/connect.yml
-      when: inventory_hostname == baker_host and is_first_run | bool
+      when: inventory_hostname == baker_host
 
 - name: Restart the upgraded nodes one at a time
   hosts: quorate_nodes

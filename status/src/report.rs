@@ -109,6 +109,13 @@ impl Status {
         self.not_baking.is_some() && !self.keys.is_empty()
     }
 
+    /// Returns whether the baker's active keys are meant to be in its previous signer.
+    pub fn is_migrating(&self) -> bool {
+        self.problems()
+            .iter()
+            .any(|problem| problem.code == Code::Migrating)
+    }
+
     /// Returns whether this cluster has no enabled key because it deferred to another signer.
     pub fn has_deferred_to_other_signer(&self) -> bool {
         let is_ours = |key| self.keys.is_empty() || self.keys.iter().any(|stats| stats.key == key);

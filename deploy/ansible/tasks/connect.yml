@@ -6,8 +6,15 @@
     path: /etc/quorate/ansible-connecting
   register: unfinished
 
+- name: Report a first run that didn't finish
+  ansible.builtin.fail:
+    msg: >-
+      An earlier run failed to connect the baker. Repeat it with quorate_create_cluster. If you have
+      run `quorate connect` yourself since then, delete /etc/quorate/ansible-connecting instead.
+  when: unfinished.stat.exists and not is_first_run | bool
+
 - name: Connect the baker for the first time
-  when: not load_balancer.stat.exists or unfinished.stat.exists
+  when: is_first_run | bool and (not load_balancer.stat.exists or unfinished.stat.exists)
   block:
     - name: Mark the attempt
       ansible.builtin.file:

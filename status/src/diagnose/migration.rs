@@ -27,8 +27,9 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
         if let Some(command) = missing_connect_command(facts) {
             let diagnosis = format!("{diagnosis}, but no load balancer is connected");
             return Some(
-                Problem::new(Code::Migrating, Severity::Soon, diagnosis).with_command(
-                    "Keep your current signer running until then. On the baker host, run",
+                Problem::new(Code::Migrating, Severity::Later, diagnosis).with_command(
+                    "Keep your current signer running until then. Unless you have connected your \
+                     baker in another way, run this on its host",
                     command,
                 ),
             );

@@ -108,14 +108,6 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Returns whether the baker's active keys are meant to be in its previous signer.
-    fn is_migrating(&self) -> bool {
-        self.status
-            .problems()
-            .iter()
-            .any(|problem| problem.code == Code::Migrating)
-    }
-
     /// Points out a permission that is easy to leave behind after a key rotation.
     fn check_permissions(&self, report: &mut Report) {
         for hash in self.keys.enabled() {
@@ -166,7 +158,7 @@ impl Cluster<'_> {
             Some(baker) => octez_node.delegate_keys(baker).await?,
             None => Vec::new(),
         };
-        if self.is_migrating() {
+        if self.status.is_migrating() {
             registered.retain(|key| key.pending.is_some());
         }
         let enrolled = |hash| {
@@ -258,7 +250,7 @@ impl Cluster<'_> {
         let mut detected_signers =
             old_signer::search(&programs, named_signers, &self.keys.enabled(), &local_node).await;
         // The baker needs its previous signer for now, so advice to stop it needs evidence.
-        if self.is_migrating() {
+        if self.status.is_migrating() {
             detected_signers.retain(|signer| {
                 matches!(
                     signer,

@@ -144,8 +144,8 @@ pub(crate) async fn probe(url: &str, managed_by: ManagedBy) -> Result<(), Findin
         return Err(
             Finding::new(LocalCode::NotQuorate, Severity::Now, diagnosis).with_command(
                 format!(
-                    "If it is your current signer, leave it running unless its key is enrolled in \
-                     Quorate. {fix}"
+                    "If it is a signer whose key is enrolled in Quorate, stop and disable it, or \
+                     you can be slashed. Otherwise, leave it running. {fix}"
                 ),
                 command,
             ),

@@ -56,10 +56,12 @@ pub(super) async fn check_is_running(
             "Your baker still bakes with {}, but its signer at {address} is not responding",
             alias.key
         );
-        report.add(Finding::new(LocalCode::CurrentSignerDown, Severity::Now, diagnosis).with_fix(
-            "Unless you have moved that key to another signer, start this one, and keep it running \
-             until your new keys are active.",
-        ));
+        report.add(
+            Finding::new(LocalCode::CurrentSignerDown, Severity::Now, diagnosis).with_fix(
+                "If that key is in Quorate or another signer, leave this one off, or you can be \
+             slashed. Otherwise, start it, and keep it running until your new keys are active.",
+            ),
+        );
     }
 }
 

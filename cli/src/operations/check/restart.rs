@@ -19,11 +19,12 @@ pub(crate) fn pending(machine: &Machine) -> Option<Finding> {
     // An upgrade script may run the check between the installation and the restart.
     let diagnosis = "This node has not been restarted since Quorate was updated";
     let finding = Finding::new(LocalCode::RestartPending, Severity::Later, diagnosis).advisory();
-    let fix = "Restart it only while the cluster can tolerate a failure, or signing will stop.";
+    let fix = "A restart interrupts signing unless the cluster can tolerate a failure.";
     if machine.is_service() {
-        return Some(
-            finding.with_command(format!("{fix} To do so, run"), "systemctl restart quorate"),
-        );
+        return Some(finding.with_command(
+            format!("{fix} To restart, run"),
+            "systemctl restart quorate",
+        ));
     }
     Some(finding.with_fix(fix))
 }

@@ -100,16 +100,13 @@ fn check_safe_to_pause(status: &Status) -> Result<()> {
         ));
     }
 
-    let mut problems = status.problems();
-    if problems
-        .iter()
-        .any(|problem| problem.code == Code::Migrating)
-    {
+    if status.is_migrating() {
         return Err(ExitError::failed(
             "cannot run a drill until your new keys are active. To see when, run: quorate status",
         ));
     }
 
+    let mut problems = status.problems();
     problems.retain(|problem| {
         // This problem is `Soon` only if no load balancer has a second node to fail over to.
         let affects_failover = problem.code == Code::Balancer && problem.severity == Severity::Soon;

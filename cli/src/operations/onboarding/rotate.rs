@@ -99,6 +99,7 @@ impl Rotate {
             .filter(|new| reports.enrolled(new.key.hash).is_none())
             .collect();
         if !unenrolled.is_empty() {
+            warn_if_registered(&unenrolled, &baker);
             let mut enrollment = PendingEnrollment::new(machine, octez_node, baker, self.prompt)
                 .await?
                 .with_new_keys(unenrolled.iter().map(|new| new.key).collect());
@@ -241,6 +242,20 @@ fn device_of(dir: &Path) -> Option<u64> {
         .ok()?
         .ancestors()
         .find_map(|dir| Some(dir.metadata().ok()?.dev()))
+}
+
+/// A pending key has no attestations yet, so the preflight check can't tell who else has it.
+fn warn_if_registered(keys: &[&NewKey], baker: &Baker) {
+    for new in keys
+        .iter()
+        .filter(|new| baker.hashes().contains(&new.key.hash))
+    {
+        output::danger(&format!(
+            "{} is already registered. If another cluster or signer has it, you can be slashed \
+             once it is active. To add this machine to a cluster, run `quorate invite` there.",
+            new.key.hash
+        ));
+    }
 }
 
 fn generate_keys() -> Result<Vec<NewKey>> {

@@ -155,8 +155,8 @@ pub(crate) async fn from_backups(
             .extract_if(.., |key| !old.keys.contains_key(&key.hash))
         {
             output::warning(&format!(
-                "your baker also uses {}, which is not in the backup. Unless another signer has \
-                 it, run `quorate key add` afterward.",
+                "your baker also uses {}, which is not in the backup. That is expected while \
+                 your previous signer has it. Otherwise, run `quorate key add` afterward.",
                 key.hash
             ));
         }
