@@ -23,13 +23,23 @@ fn unpack(release: &Path, dir: &Path) {
 
     for (id, ports) in (1..).zip(Ports::plan(0, 3).unwrap()) {
         let file = dir.join(format!("node{id}/node.toml"));
-        let old = Config::load(&file).unwrap().peers_listen.port();
+        let old = Config::load(&file).unwrap();
+        // All three move, because a new port could otherwise collide with an old one.
+        let moves = [
+            (old.peers_listen.port(), ports.peers),
+            (old.signer.listen.port(), ports.signer),
+            (old.ops_listen.port(), ports.ops),
+        ]
+        .map(|(old, new)| (format!(":{old}\""), format!(":{new}\"")));
+
         let text = fs::read_to_string(&file).unwrap();
-        fs::write(
-            &file,
-            text.replace(&old.to_string(), &ports.peers.to_string()),
-        )
-        .unwrap();
+        let lines = text.split_inclusive('\n').map(|line| {
+            match moves.iter().find(|(old, _)| line.contains(old)) {
+                Some((old, new)) => line.replace(old, new),
+                None => line.to_owned(),
+            }
+        });
+        fs::write(&file, lines.collect::<String>()).unwrap();
     }
 }
 
