@@ -217,8 +217,12 @@ async fn assert_colors(world: &World, symbol: &str, color: &str) {
     assert_contains(colored.lines().next().unwrap(), &[symbol, color]);
 
     let no_color = run(on_terminal(world, 1, "status").env("NO_COLOR", "1"), 0).await;
+    // A command stays on one line, so that it can be copied.
+    let mut prose = no_color
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("quorate "));
     assert!(
-        no_color.lines().all(|line| line.chars().count() <= COLUMNS),
+        prose.all(|line| line.chars().count() <= COLUMNS),
         "{no_color}"
     );
 

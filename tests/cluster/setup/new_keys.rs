@@ -19,6 +19,7 @@ const REMAINING_STEPS: &str = "
 
 fn setup_until_invitation(site: &Site) -> Terminal {
     site.set_attested(true);
+    site.stub_rpc("$BAKER/companion_key", &json!({ "active": null }));
     let choice = "
         ... new (recommended) ... Which way? [new]: «»
         ... copy: «yes» Type the full path of a directory.
@@ -67,10 +68,10 @@ fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
     );
     site.run(2, "setup").exits_with(0, REMAINING_STEPS);
 
-    register(&site, "companion", &Value::Null);
+    register(&site, "consensus", &json!({ "pkh": "$BAKER" }));
     site.run(1, "setup").exits_with(
         0,
-        "... octez-client set consensus key for $BAKER to * * * Keep ...",
+        "... octez-client set companion key for $BAKER to * * * Keep ...",
     );
 }
 

@@ -366,6 +366,7 @@ async fn octez_client_accepts_every_command_in_docs_and_messages() {
         ("MY_BAKER", "baker"),
         ("NAME", "baker"),
         ("PUBLIC_KEY", &new.public_key().to_string()),
+        ("{key}", &new.public_key().to_string()),
         ("PROOF", &proof),
         ("{address}", &hash),
         ("{manager}", &hash),
@@ -383,7 +384,9 @@ async fn octez_client_accepts_every_command_in_docs_and_messages() {
         let rest = match command.rsplit(' ').next() {
             Some("message") => " test for baker",
             Some("0x03") => " for baker",
-            Some("text:unencrypted:{}") => &format!(" --consensus-key-pop {proof}"),
+            Some("text:unencrypted:{}" | "text:unencrypted:{key}") => {
+                &format!(" --consensus-key-pop {proof}")
+            }
             _ => "",
         };
         for (placeholder, value) in &values {

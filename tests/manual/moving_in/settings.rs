@@ -78,12 +78,12 @@ async fn the_signer_stays_on_until_its_baker_has_restarted() {
     );
     host.paste("mv /etc/moved.json /etc/baker.json");
 
-    host.assert_fails(CONNECT, "restart the baker first");
+    // Without a confirmation, nothing can restart the baker.
+    host.assert_fails(&CONNECT.replace(" --yes", ""), "restart the baker first");
     assert_eq!(host.attest(1), "502 old");
 
-    host.paste("systemctl restart bake");
-    assert_eq!(host.attest(1), "503 quorate");
     host.paste(CONNECT);
+    assert_eq!(host.attest(1), "503 quorate");
     host.assert_fails("systemctl is-enabled octez-signer", "disabled");
 }
 
