@@ -35,7 +35,7 @@ const SLOW: &str = "slow, so only `make test-all` runs it";
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
-const OPERATOR_RUNS: [(&str, &str); 9] = [
+const OPERATOR_RUNS: [(&str, &str); 10] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",
         "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
@@ -51,6 +51,10 @@ const OPERATOR_RUNS: [(&str, &str); 9] = [
     (
         "the only remaining node has been fenced",
         "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 on 1; 6 wait 2; 7 reinstall 2",
+    ),
+    (
+        "the only key was disabled before a recovery",
+        "1 script 1,2,3; 2 wait 1; 3 disable 3; 4 reinstall 2,1; 5 advice 3; 6 reinstall 3",
     ),
     (
         "a reinstalled node runs the script again",

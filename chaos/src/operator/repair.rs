@@ -230,8 +230,18 @@ impl Operator<'_> {
     fn all_advice(&mut self) -> io::Result<Vec<(Advice, u8)>> {
         let machines = &self.lab.machines;
         if !machines.iter().any(|machine| machine.config().exists()) {
-            // With no node left to give advice, the operator follows docs/incidents/recovery.md.
-            return Ok(vec![(Advice::SetupBackup, 1)]);
+            // With no node left to give advice, the operator follows docs/incidents/recovery.md,
+            // and starts over if the backup was refused.
+            let has_no_backup = self
+                .errors
+                .get(&1)
+                .is_some_and(|error| error.contains("backup has no keys"));
+            let advice = if has_no_backup {
+                Advice::Setup
+            } else {
+                Advice::SetupBackup
+            };
+            return Ok(vec![(advice, 1)]);
         }
 
         let checked: Vec<_> = thread::scope(|scope| {

@@ -188,7 +188,7 @@ pub(crate) fn check_backups(backups: &[PathBuf]) -> Result<()> {
     let old = read(backups)?;
     if old.keys.is_empty() {
         return Err(ExitError::failed(
-            "this backup has no keys, so nothing was changed. Use a later one.",
+            "this backup has no keys, so nothing was changed. Use another one.",
         ));
     }
     check_no_threshold_key(&old)
@@ -206,6 +206,15 @@ pub(crate) fn needs_backup() -> ExitError {
              If you have no backup either, see {}.",
             manual::page("recovery")
         ),
+    )
+}
+
+/// Returns the error for a finished recovery that had only disabled keys to work with.
+pub(crate) fn nothing_was_enabled() -> ExitError {
+    ExitError::new(
+        Exit::Config,
+        "the recovered cluster has no key, because none was enabled in the old one. Make sure \
+         that no other signer is using your key, and then run: quorate setup",
     )
 }
 
@@ -299,6 +308,14 @@ async fn finish(
     recovery_files::archive(machine)?;
 
     output::note("");
+    for key in old.keys.values().filter(|key| !key.enrolled.enabled) {
+        output::danger(&format!(
+            "{} was disabled, so it was not recovered, and neither was its safety stop. Remove it \
+             from your scripts, and enroll it again only if no other signer is using it.",
+            key.public_key_hash
+        ));
+    }
+
     let keys = enrolled::enabled(machine).await?;
     next_steps::finish_enrollment(machine, octez_node, &keys).await?;
 
