@@ -243,10 +243,11 @@ impl Leadership {
                 // Wait up to one more interval for a pause, where a transfer delays no request.
                 let intervals = if situation.is_between_levels { 1 } else { 2 };
                 let needed = times.transfer_interval.saturating_mul(intervals);
-                state
-                    .demand
-                    .last_request()
-                    .is_some_and(|last| last.duration_since(since) >= needed)
+                // The interval can end in a pause, so the requests need to span only half of it.
+                let has_recurred = state.demand.last_request().is_some_and(|last| {
+                    last.duration_since(since).saturating_mul(2) >= times.transfer_interval
+                });
+                has_recurred && since.elapsed() >= needed
             }
             Reason::MissingKey
             | Reason::DifferentKeys
