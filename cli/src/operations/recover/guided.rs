@@ -174,7 +174,11 @@ pub(crate) async fn from_backups(
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
     finish(machine, old, octez_node, &clearance, options.prompt).await?;
 
-    for key in baker.hashes().iter().filter(|key| !keys.contains(key)) {
+    for key in baker
+        .hashes()
+        .iter()
+        .filter(|key| !old.keys.contains_key(key))
+    {
         output::warning(&format!(
             "your baker also needs {key}, which was not recovered. Run `quorate key add` now."
         ));
@@ -308,11 +312,15 @@ async fn finish(
     recovery_files::archive(machine)?;
 
     output::note("");
-    for key in old.keys.values().filter(|key| !key.enrolled.enabled) {
+    let reports = node.keys().await?;
+    for key in old
+        .keys
+        .keys()
+        .filter(|key| reports.enrolled(**key).is_none())
+    {
         output::danger(&format!(
-            "{} was disabled, so it was not recovered, and neither was its safety stop. Remove it \
-             from your scripts, and enroll it again only if no other signer is using it.",
-            key.public_key_hash
+            "{key} was disabled, so it was not recovered, and neither was its safety stop. Remove \
+             it from your scripts, and enroll it again only if no other signer is using it."
         ));
     }
 
