@@ -131,6 +131,7 @@ fn a_spare_machine_does_not_enroll_registered_keys() {
     assert_eq!(site.key_file_count(2), 0);
 
     // A script may register its keys first, so a rotation only warns.
+    site.script(2, "setup --no-key --yes").unwrap();
     site.write(2, "words", "correct horse battery");
     site.run(2, "key rotate ../usb --password-file words")
         .play("... WARNING: * is already registered.")
