@@ -188,7 +188,6 @@ impl OldCluster {
 
     /// Returns an enrollment for each key that was enabled.
     pub fn enrollments(&self, mut first_levels: FirstLevels) -> Result<Vec<Enrollment>> {
-        // A mutant is a deliberate bug for the simulator to detect. Release builds have none.
         if mutant::active(Mutant::RecoveredFromBackup) {
             first_levels.margin = 0;
             for head in first_levels.heads.values_mut() {
@@ -257,10 +256,12 @@ impl OldCluster {
         chains: &Chains,
         heads: &BTreeMap<ChainId, Level>,
     ) -> BTreeMap<ChainId, Level> {
+        if mutant::active(Mutant::HeadNotClosed) {
+            return BTreeMap::new();
+        }
+
         let mut watermarks = migrate::highest(self.signed_levels.for_key(key).chain(heads.clone()));
-        watermarks.retain(|chain, _| {
-            chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
-        });
+        watermarks.retain(|chain, _| chains.first_level(*chain).is_some());
         watermarks
     }
 }

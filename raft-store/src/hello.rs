@@ -145,16 +145,15 @@ impl PeerRecord {
     }
 
     /// Returns whether a mutant is active that discards the record before checking this message.
-    /// Mutants are deliberate bugs that the simulator must detect, and never run in production.
     fn mutant_forgets_record(&self, hello: &Hello) -> bool {
-        let is_other_boot = self.boot.is_some_and(|boot| boot != hello.boot);
-        let accepts_other_boot =
-            mutant::active(Mutant::OlderDiskAccepted) || mutant::active(Mutant::CloneAccepted);
-
-        // A wiped node's log contains at most the initial membership.
-        let looks_wiped = hello.durable.is_none_or(|durable| durable.index == 0);
-        (is_other_boot && accepts_other_boot)
-            || (looks_wiped && mutant::active(Mutant::WipedDiskAccepted))
+        if mutant::active(Mutant::OlderDiskAccepted) || mutant::active(Mutant::CloneAccepted) {
+            return self.boot.is_some_and(|boot| boot != hello.boot);
+        }
+        if mutant::active(Mutant::WipedDiskAccepted) {
+            // A wiped node's log contains at most the initial membership.
+            return hello.durable.is_none_or(|durable| durable.index == 0);
+        }
+        false
     }
 
     /// Looks for anything that an intact peer can't have reported after the recorded values.

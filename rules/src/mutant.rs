@@ -3,6 +3,9 @@
 //! Product code calls [`active`] wherever a bug can be injected. That is a constant `false` unless
 //! the `mutants` feature is enabled, which only the tests of `chaos` do. With the feature, each
 //! thread can activate one mutant at a time.
+//!
+//! In the code that `docs/dev/audit-guide.md` lists, every hook is a separate statement of the form
+//! `if mutant::active(..) { .. }`, without an `else`. Skip it, and you are reading the released code.
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
 compile_error!("the `mutants` feature injects bugs, so it cannot be enabled in a release build");

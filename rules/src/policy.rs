@@ -158,9 +158,12 @@ pub(crate) fn check_advance(key: &EnrolledKey, request: &Advance) -> Result<(), 
     if !key.policy.kinds.contains(&request.kind) {
         return Err(Refusal::KindNotAllowed { kind: request.kind });
     }
+    if mutant::active(Mutant::FirstLevelIgnored) {
+        return Ok(());
+    }
 
     let requested = request.level_round;
-    if requested.level < first_level && !mutant::active(Mutant::FirstLevelIgnored) {
+    if requested.level < first_level {
         return Err(Refusal::BelowFirstLevel {
             requested,
             first_level,

@@ -337,7 +337,10 @@ impl EnrolledKey {
     }
 
     /// Returns the records of the key's redundant bakers on `chain`.
-    pub fn bakers_on(&self, chain: ChainId) -> impl Iterator<Item = (PublicKeyHash, &BakerRecord)> {
+    pub fn bakers_on(
+        &self,
+        chain: ChainId,
+    ) -> impl Iterator<Item = (PublicKeyHash, &BakerRecord)> + Clone {
         self.bakers
             .iter()
             .filter(move |((record_chain, _), _)| *record_chain == chain)

@@ -108,8 +108,8 @@ impl Reconciler {
         }
         self.blocked_by = None;
 
-        let adds_voter = voters.iter().any(|id| !is_voter(membership, *id));
-        if adds_voter && mutant::active(Mutant::FourVoters) {
+        if mutant::active(Mutant::FourVoters) && voters.iter().any(|id| !is_voter(membership, *id))
+        {
             return Some(Change::AddVoterIds(voters));
         }
         Some(voters.into())
@@ -217,9 +217,10 @@ fn check_ready(
 
     for id in voters.iter().filter(|id| **id != metrics.id) {
         let is_new = !is_voter(membership, *id);
-        if (is_new && mutant::active(Mutant::VotesTooEarly))
-            || (!is_new && mutant::active(Mutant::NewNodeUnknown))
-        {
+        if mutant::active(Mutant::VotesTooEarly) && is_new {
+            continue;
+        }
+        if mutant::active(Mutant::NewNodeUnknown) && !is_new {
             continue;
         }
 

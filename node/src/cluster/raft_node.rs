@@ -83,8 +83,12 @@ impl RaftNode {
     }
 
     pub(super) fn is_removed(&self, id: NodeId) -> bool {
+        if mutant::active(Mutant::RemovedNodeTrusted) {
+            return false;
+        }
+
         let status = self.replica.state().nodes.get(&id).map(|node| node.status);
-        status == Some(NodeStatus::Removed) && !mutant::active(Mutant::RemovedNodeTrusted)
+        status == Some(NodeStatus::Removed)
     }
 
     /// Makes the leader contact a returning peer immediately, instead of waiting for the backoff or

@@ -209,8 +209,11 @@ impl Cluster {
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
 
         // Without an enabled key, there is nothing that another cluster could compete for.
-        let needs_discovery = startup_state.keys.values().any(|key| key.enabled)
-            && !mutant::active(Mutant::NoWaitAtStart);
+        let mut needs_discovery = startup_state.keys.values().any(|key| key.enabled);
+        if mutant::active(Mutant::NoWaitAtStart) {
+            needs_discovery = false;
+        }
+
         Ok(RaftNode {
             binding,
             raft,

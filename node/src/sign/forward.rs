@@ -135,6 +135,10 @@ impl Forwarder {
         &self,
         commit: impl Future<Output = Result<T, CommitError>>,
     ) -> Result<T, CommitError> {
+        if mutant::active(Mutant::FollowerSigns) {
+            return commit.await;
+        }
+
         let replaced = wait_for_view(&self.cluster, |view| {
             view.leader.is_some() && !view.is_leader
         });
@@ -142,9 +146,7 @@ impl Forwarder {
         tokio::select! {
             biased;
             result = commit => result,
-            leader = replaced, if !mutant::active(Mutant::FollowerSigns) => {
-                Err(CommitError::LostLeadership { leader })
-            }
+            leader = replaced => Err(CommitError::LostLeadership { leader }),
         }
     }
 

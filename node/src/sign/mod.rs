@@ -236,8 +236,10 @@ impl SignPath {
                 Err(no_leader) => return self.finish(context, no_leader.into()),
             };
 
-            let is_leader =
-                leader == self.replica.node_id() || mutant::active(Mutant::FollowerSigns);
+            let mut is_leader = leader == self.replica.node_id();
+            if mutant::active(Mutant::FollowerSigns) {
+                is_leader = true;
+            }
             let reply = if is_leader {
                 self.decide_and_finish(context).await
             } else {

@@ -66,12 +66,12 @@ impl Signers {
     /// Returns the signature mode to propose for the next message of a key in `auto` mode. Safety
     /// doesn't depend on this choice: outdated information can only cost the message in flight.
     pub(super) fn proposed_mode(&self, key: &PublicKeyHash) -> SignatureMode {
-        let is_deterministic = self.is_automatic(key)
-            && self.keyring.is_deterministic(key)
-            && (self.cluster.peers_are_deterministic(key)
-                || mutant::active(Mutant::KeystoreDecidesMode));
+        let is_deterministic = self.is_automatic(key) && self.keyring.is_deterministic(key);
+        if mutant::active(Mutant::KeystoreDecidesMode) && is_deterministic {
+            return SignatureMode::Deterministic;
+        }
 
-        if is_deterministic {
+        if is_deterministic && self.cluster.peers_are_deterministic(key) {
             SignatureMode::Deterministic
         } else {
             SignatureMode::Recorded

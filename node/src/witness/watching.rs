@@ -190,12 +190,7 @@ impl Witness {
         // cluster's own signature for proof. The first evaluation only saves a round trip in the
         // common case. The one that counts follows a quorum's confirmation of our state.
         evaluate()?;
-        if !mutant::active(Mutant::OwnSignatureAccused) {
-            replica
-                .read_barrier(after(cluster.request_timeout()))
-                .await
-                .ok()?;
-        }
+        confirm_state(replica, after(cluster.request_timeout())).await?;
         let (MempoolPreattestation { message, signature }, generation) = evaluate()?;
 
         let LevelRound { level, round } = message.level_round();
@@ -419,4 +414,12 @@ impl KeyWatch {
         }
         self.error.clone()
     }
+}
+
+/// Waits until a quorum has confirmed that this node's state is current.
+async fn confirm_state(replica: &Replica, deadline: Instant) -> Option<()> {
+    if mutant::active(Mutant::OwnSignatureAccused) {
+        return Some(());
+    }
+    replica.read_barrier(deadline).await.ok()
 }

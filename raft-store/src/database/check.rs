@@ -48,10 +48,15 @@ impl Inventory {
     /// **Invariant:** nothing counts as durable until this process has synced it, because a killed
     /// process can leave unsynced writes in the page cache.
     pub(crate) fn read(database: &dyn Database) -> Result<Self, StoreError> {
-        if !mutant::active(Mutant::RestartTrustsPageCache) {
-            database.sync()?;
+        if mutant::active(Mutant::RestartTrustsPageCache) {
+            return Self::read_rows(database);
         }
 
+        database.sync()?;
+        Self::read_rows(database)
+    }
+
+    fn read_rows(database: &dyn Database) -> Result<Self, StoreError> {
         let mut inventory = Self {
             vote: database.decode_row(ColumnFamilyId::Meta, VOTE)?,
             purged: database.decode_row(ColumnFamilyId::Meta, PURGED)?,

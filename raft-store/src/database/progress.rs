@@ -159,12 +159,13 @@ impl Progress {
 #[cfg(feature = "memory")]
 impl Completion {
     /// Returns whether a mutant is active that acknowledges this write without syncing it.
-    /// Mutants are deliberate bugs that the simulator must detect.
     pub(crate) fn skips_sync(&self) -> bool {
-        match self.effect {
-            Effect::Appended { .. } => mutant::active(Mutant::AppendNotSynced),
-            Effect::Vote(_) => mutant::active(Mutant::VoteNotSynced),
-            Effect::Truncated { .. } | Effect::Purged(_) => false,
+        if mutant::active(Mutant::AppendNotSynced) {
+            return matches!(self.effect, Effect::Appended { .. });
         }
+        if mutant::active(Mutant::VoteNotSynced) {
+            return matches!(self.effect, Effect::Vote(_));
+        }
+        false
     }
 }

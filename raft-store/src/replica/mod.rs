@@ -112,12 +112,14 @@ impl Replica {
         // commit.
         let skips_record =
             mode == SignatureMode::Deterministic && self.state().format >= AUTO_MODE_FORMAT;
-        let mutant_overrides_mode = mutant::active(Mutant::KeystoreDecidesMode);
-        let proposed_mode = if skips_record && !mutant_overrides_mode {
+        let mut proposed_mode = if skips_record {
             SignatureMode::Deterministic
         } else {
             SignatureMode::Recorded
         };
+        if mutant::active(Mutant::KeystoreDecidesMode) {
+            proposed_mode = SignatureMode::Recorded;
+        }
 
         let ticket = self.register_request();
         let action = self.advance_action(&allowed, proposed_mode);
@@ -131,8 +133,8 @@ impl Replica {
             committed = Box::pin(self.commit(action, deadline)).await?;
         }
 
-        if skips_record
-            && mutant_overrides_mode
+        if mutant::active(Mutant::KeystoreDecidesMode)
+            && skips_record
             && let ApplyOutcome::Granted { signatures, .. } = &mut committed.outcome
         {
             *signatures = mode;

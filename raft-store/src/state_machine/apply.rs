@@ -71,7 +71,6 @@ fn apply_payload(
             check_format(proposal, entry.log_id)?;
 
             let mut proposal = Cow::Borrowed(proposal);
-            // A deliberate bug, never active in production, that makes one node's state diverge.
             if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(NodeId(2)) {
                 let later = proposal.at_s.saturating_add(1);
                 proposal.to_mut().at_s = later;

@@ -8,17 +8,12 @@
 //! A baker is identified by the authorized key that signs its requests. These checks only add
 //! refusals, and none of them affects a baker unless another one has received a signature.
 //!
-//! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
-//! production.
-//!
 //! A request goes through `admit`, then the caller's watermark check, and finally `record_grant` or
 //! `explain_refusal`, all while one entry is applied. Only a new preattestation needs consent,
 //! because repeating one publishes nothing that the key hasn't already been allowed to sign.
 //!
 //! **Invariant:** once a baker has received an attestation, the key signs no preattestation for a
 //! later round of that level unless that baker requests it, or an operator removes the baker.
-
-use std::cmp::Ordering;
 
 use tezos::{Kind, Level, PublicKeyHash, Round};
 
@@ -69,7 +64,7 @@ pub(super) fn admit<'a>(
     Ok(AdmittedRequest {
         baker,
         request,
-        is_new,
+        is_repeat: !is_new,
     })
 }
 
@@ -77,24 +72,21 @@ pub(super) fn admit<'a>(
 pub(super) struct AdmittedRequest<'a> {
     baker: PublicKeyHash,
     request: &'a Advance,
-    /// Whether the request was above the high watermark when it was admitted.
-    is_new: bool,
+    /// Whether the request was at or below the high watermark when it was admitted.
+    is_repeat: bool,
 }
 
 impl AdmittedRequest<'_> {
     /// Remembers that the baker received the message.
     pub(super) fn record_grant(self, key: &mut EnrolledKey) {
-        let Self {
-            baker,
-            request,
-            is_new,
-        } = self;
+        if mutant::active(Mutant::RepeatNotNoted) && self.is_repeat {
+            return;
+        }
 
         // Repeats count too, since a second baker can become locked on the same attestation.
-        if is_new || !mutant::active(Mutant::RepeatNotNoted) {
-            let record = key.bakers.entry((request.chain, baker)).or_default();
-            record.received.insert(request.kind, request.level_round);
-        }
+        let Self { baker, request, .. } = self;
+        let record = key.bakers.entry((request.chain, baker)).or_default();
+        record.received.insert(request.kind, request.level_round);
     }
 
     /// Reports a lost race with another baker as such. That is routine, whereas a baker that
@@ -126,39 +118,45 @@ fn missing_consent(
         return None;
     }
 
-    let mut first_missing = None;
-    for (other, record) in key.bakers_on(request.chain) {
-        if !may_be_locked(record, request.level_round.level) {
-            continue;
-        }
-
-        if other != baker && !has_consented(record, request) {
-            first_missing.get_or_insert(other);
-        } else if mutant::active(Mutant::OneConsentEnough) {
-            return None;
-        }
+    let mut locked = key
+        .bakers_on(request.chain)
+        .filter(|(_, record)| may_be_locked(record, request.level_round.level));
+    let consents = |other, record| other == baker || has_consented(record, request);
+    if mutant::active(Mutant::OneConsentEnough)
+        && locked
+            .clone()
+            .any(|(other, record)| consents(other, record))
+    {
+        return None;
     }
-    first_missing
+
+    locked
+        .find(|(other, record)| !consents(*other, record))
+        .map(|(other, _)| other)
 }
 
 fn may_be_locked(record: &BakerRecord, level: Level) -> bool {
     let Some(attested) = record.received.get(&Kind::Attestation) else {
         return false;
     };
-
-    match attested.level.cmp(&level) {
-        Ordering::Less => false,
-        Ordering::Equal => true,
-        // Only the latest attestation is recorded, so assume that there was one at `level` too.
-        Ordering::Greater => !mutant::active(Mutant::LaterLevelIgnored),
+    if mutant::active(Mutant::LaterLevelIgnored) {
+        return attested.level.eq(&level);
     }
+
+    // Only the latest attestation is recorded. If it is for a later level, assume that there was
+    // one at `level` too.
+    attested.level >= level
 }
 
 fn has_consented(record: &BakerRecord, request: &Advance) -> bool {
-    record.consent.is_some_and(|(level_round, digest)| {
-        level_round == request.level_round
-            && (digest == request.digest || mutant::active(Mutant::AnyBytesConsent))
-    })
+    let Some((level_round, digest)) = record.consent else {
+        return false;
+    };
+    if mutant::active(Mutant::AnyBytesConsent) {
+        return level_round.eq(&request.level_round);
+    }
+
+    level_round == request.level_round && digest == request.digest
 }
 
 fn record_consent(key: &mut EnrolledKey, baker: PublicKeyHash, request: &Advance) {
@@ -182,13 +180,14 @@ fn is_late_attestation(key: &EnrolledKey, baker: PublicKeyHash, request: &Advanc
     if request.kind != Kind::Attestation {
         return false;
     }
+    if mutant::active(Mutant::LateAttestationGiven) {
+        return false;
+    }
 
-    let is_overtaken = key
-        .bakers_on(request.chain)
+    key.bakers_on(request.chain)
         .filter(|(other, _)| *other != baker)
         .filter_map(|(_, record)| record.received.get(&Kind::Preattestation))
-        .any(|preattested| *preattested > request.level_round);
-    is_overtaken && !mutant::active(Mutant::LateAttestationGiven)
+        .any(|preattested| *preattested > request.level_round)
 }
 
 /// Returns whether a baker has received this kind of message for a later round or level.
@@ -206,11 +205,11 @@ fn went_to_other_bakers(key: &EnrolledKey, baker: PublicKeyHash, request: &Advan
         .filter(|(_, record)| record.received.get(&request.kind) >= Some(&request.level_round))
         .map(|(recipient, _)| recipient)
         .collect();
-
-    if recipients.contains(&baker) && !mutant::active(Mutant::OwnConflictExcused) {
-        return false;
+    if mutant::active(Mutant::OwnConflictExcused) && recipients.contains(&baker) {
+        return true;
     }
-    !recipients.is_empty()
+
+    !recipients.is_empty() && !recipients.contains(&baker)
 }
 
 /// Updates a key's baker records after a command that may have changed its authorized keys.

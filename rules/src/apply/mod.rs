@@ -173,7 +173,10 @@ fn check_retry(watermark: &HighWatermark, request: &Advance) -> Result<(), Refus
     let Some(granted) = watermark.granted_digest() else {
         return Err(Refusal::Closed { level_round });
     };
-    if granted != request.digest && !mutant::active(Mutant::TwoDigestsForOneLevelRound) {
+    if mutant::active(Mutant::TwoDigestsForOneLevelRound) {
+        return Ok(());
+    }
+    if granted != request.digest {
         return Err(Refusal::Conflict { level_round });
     }
     Ok(())
@@ -216,10 +219,17 @@ fn apply_record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refu
         .get_mut(&request.key)
         .ok_or(Refusal::UnknownKey)?;
 
-    // An operator may have disabled the key or changed its policy while the keystore was signing.
-    if !mutant::active(Mutant::RecordNotGated) {
-        policy::check_advance(key, request)?;
+    if mutant::active(Mutant::RecordNotGated) {
+        return store_signature(key, record);
     }
+
+    // An operator may have disabled the key or changed its policy while the keystore was signing.
+    policy::check_advance(key, request)?;
+    store_signature(key, record)
+}
+
+fn store_signature(key: &mut EnrolledKey, record: &Record) -> Result<ApplyOutcome, Refusal> {
+    let request = &record.advance;
     check_latest_grant(key, request)?;
 
     let Some(HighWatermark {

@@ -3,9 +3,6 @@
 //! An operator's command only sets the target, by marking nodes as joining or leaving. The leader
 //! then moves Raft's membership toward that target step by step, and [`apply_membership`] updates
 //! the node records as the steps are committed.
-//!
-//! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
-//! production.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,17 +55,23 @@ fn add_node(nodes: &mut BTreeMap<NodeId, NodeRecord>, member: &Member) -> Result
         if node.status.is_in_target_membership() {
             return Ok(());
         }
-        if !mutant::active(Mutant::RemovedKeyJoins) {
-            return Err(Refusal::NodeRemoved { id: *id });
+        if mutant::active(Mutant::RemovedKeyJoins) {
+            insert_joining(nodes, member);
+            return Ok(());
         }
+        return Err(Refusal::NodeRemoved { id: *id });
     }
 
+    insert_joining(nodes, member);
+    Ok(())
+}
+
+fn insert_joining(nodes: &mut BTreeMap<NodeId, NodeRecord>, member: &Member) {
     let record = NodeRecord {
         member: member.clone(),
         status: NodeStatus::Joining,
     };
     nodes.insert(next_id(nodes), record);
-    Ok(())
 }
 
 /// Returns an ID that has never been used, which works because removed nodes keep their records.

@@ -137,7 +137,11 @@ fn update_key(
 }
 
 fn check_generation(expected: u64, actual: u64) -> Result<(), Refusal> {
-    if expected == actual || mutant::active(Mutant::GenerationIgnored) {
+    if mutant::active(Mutant::GenerationIgnored) {
+        return Ok(());
+    }
+
+    if expected == actual {
         Ok(())
     } else {
         Err(Refusal::Generation { expected, actual })

@@ -34,7 +34,10 @@ impl Cluster {
 impl Rivals {
     /// Returns whether this node has accepted a fencing order, and must reject its peers' requests.
     pub(in crate::cluster) fn is_fenced(&self) -> bool {
-        self.fencing_order.get().is_some() && !mutant::active(Mutant::ReportsBeforeStop)
+        if mutant::active(Mutant::ReportsBeforeStop) {
+            return false;
+        }
+        self.fencing_order.get().is_some()
     }
 
     /// Starts shutting down in response to a verified order. Later orders have no effect.
@@ -56,12 +59,7 @@ impl Rivals {
             "received a fencing order from a recovered cluster; shutting down permanently"
         );
         self.context.retire(ClusterState::Removed);
-        if !mutant::active(Mutant::ReportsBeforeStop) {
-            // Let an append in progress finish and block later ones, so that this node can't
-            // acknowledge an entry that its report misses.
-            self.leader_monitor.block_appends().await;
-            raft_node.raft.shutdown().await.ok();
-        }
+        self.stop_raft(&raft_node).await;
 
         let report = self.final_report(&raft_node, order);
         let probes = join_all(
@@ -86,6 +84,17 @@ impl Rivals {
             .stop(ExitError::new(Exit::Identity, message).with_cause(Cause::Removed));
     }
 
+    /// Lets an append in progress finish and blocks later ones, so that this node can't acknowledge
+    /// an entry that its report misses.
+    async fn stop_raft(&self, raft_node: &RaftNode) {
+        if mutant::active(Mutant::ReportsBeforeStop) {
+            return;
+        }
+
+        self.leader_monitor.block_appends().await;
+        raft_node.raft.shutdown().await.ok();
+    }
+
     /// Returns an announcement with the order and the highest levels in this node's log.
     fn final_report(&self, raft_node: &RaftNode, order: FencingSignatures) -> Announcement {
         let mut report = Announcement {
@@ -101,10 +110,11 @@ impl Rivals {
             report
                 .fenced_nodes
                 .insert(self.context.data_dir.fingerprint());
-            if !mutant::active(Mutant::HandoverEmpty) {
-                report.claims = Claim::all(&state);
-                self.history.lock().attach_signatures(&mut report.claims);
+            if mutant::active(Mutant::HandoverEmpty) {
+                return report;
             }
+            report.claims = Claim::all(&state);
+            self.history.lock().attach_signatures(&mut report.claims);
         }
 
         if mutant::active(Mutant::OrderNotPassedOn) {

@@ -107,27 +107,29 @@ impl Rivals {
                 }
             }
 
-            if !mutant::active(Mutant::OldNodesNotStopped) {
-                for node in local
-                    .lost_clusters()
-                    .flat_map(|(_, lost)| lost.nodes.values())
-                {
-                    if node.stopped {
-                        retired.push(node.member.clone());
-                    } else {
-                        targets.insert(node.member.address.clone());
-                    }
+            if mutant::active(Mutant::OldNodesNotStopped) {
+                return;
+            }
+            for node in local
+                .lost_clusters()
+                .flat_map(|(_, lost)| lost.nodes.values())
+            {
+                if node.stopped {
+                    retired.push(node.member.clone());
+                } else {
+                    targets.insert(node.member.address.clone());
                 }
             }
         });
+        if mutant::active(Mutant::StoppedNodesNotCalled) {
+            retired.clear();
+        }
 
-        if !mutant::active(Mutant::StoppedNodesNotCalled) {
-            let mut history = self.history.lock();
-            for node in retired {
-                history.track_retired(&node);
-                if history.should_probe(&node) {
-                    targets.insert(node.address);
-                }
+        let mut history = self.history.lock();
+        for node in retired {
+            history.track_retired(&node);
+            if history.should_probe(&node) {
+                targets.insert(node.address);
             }
         }
 

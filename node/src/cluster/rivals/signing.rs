@@ -135,7 +135,10 @@ impl Deferrals {
                 levels: BTreeSet::new(),
                 started: Instant::now(),
             });
-        if deferral.levels.len() < DEFERRED_LEVELS || mutant::active(Mutant::GivesWayForEver) {
+        if mutant::active(Mutant::GivesWayForEver) {
+            return true;
+        }
+        if deferral.levels.len() < DEFERRED_LEVELS {
             deferral.levels.insert(level);
         }
 

@@ -260,10 +260,10 @@ impl Keyring {
         mode: SignatureMode,
     ) -> Result<Arc<dyn Signer>, SignError> {
         let (store, signer) = self.find(key)?;
-        if mode == SignatureMode::Deterministic
-            && !store.is_deterministic()
-            && !mutant::active(Mutant::AnyKeystoreSigns)
-        {
+        if mutant::active(Mutant::AnyKeystoreSigns) {
+            return Ok(signer);
+        }
+        if mode == SignatureMode::Deterministic && !store.is_deterministic() {
             return Err(SignError::new(format!(
                 "{key} is set to `deterministic` signatures, but this node's keystore does not \
                  sign deterministically; run `quorate key edit {key} --signatures recorded`"

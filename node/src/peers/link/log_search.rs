@@ -82,6 +82,9 @@ pub(super) fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
     }
 
     let at_vote = peer.log_end_at_vote(vote);
+    if mutant::active(Mutant::SearchEndedOnlyForVoters) {
+        return at_vote;
+    }
 
     // A peer that didn't vote, or whose log has diverged, still has every entry that it reports as
     // committed and stored.
@@ -89,7 +92,6 @@ pub(super) fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
         && let Some(committed) = hello.committed
         && Some(committed) <= hello.durable
         && committed.leader_id.term < vote.leader_id.term
-        && !mutant::active(Mutant::SearchEndedOnlyForVoters)
     {
         return at_vote.max(Some(committed));
     }

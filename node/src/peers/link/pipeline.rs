@@ -155,8 +155,12 @@ impl Pipeline {
     /// those just missed the next message, overlapping requests would alternate on the disk, and
     /// every commit would wait for two fsyncs.
     fn needs_commit_delay(&self) -> bool {
+        if mutant::active(Mutant::NoCommitDelay) {
+            return false;
+        }
+
         let was_slow = self.last_sent_at.elapsed() >= SLOW_APPEND.saturating_add(self.client.rtt());
-        was_slow && self.has_unsent_entries() && !mutant::active(Mutant::NoCommitDelay)
+        was_slow && self.has_unsent_entries()
     }
 
     fn has_unsent_entries(&self) -> bool {
@@ -235,17 +239,19 @@ async fn send_request(
         never = repeat_heartbeat(&client, heartbeat) => match never {},
     };
 
-    let result = match response {
-        // The request may just have overtaken its predecessor, but openraft would conclude that the
-        // peer has lost an entry.
-        Ok(Err(AppendError::Conflict { .. }))
-            if is_pipelined && !mutant::active(Mutant::EarlyConflictPassedOn) =>
-        {
-            Err(network_error(&io::Error::other(
-                "a pipelined request arrived out of order",
-            )))
-        }
-        other => other,
+    // A pipelined request may just have overtaken its predecessor, but openraft would conclude
+    // from the conflict that the peer has lost an entry.
+    let mut is_reordered =
+        is_pipelined && matches!(response, Ok(Err(AppendError::Conflict { .. })));
+    if mutant::active(Mutant::EarlyConflictPassedOn) {
+        is_reordered = false;
+    }
+    let result = if is_reordered {
+        Err(network_error(&io::Error::other(
+            "a pipelined request arrived out of order",
+        )))
+    } else {
+        response
     };
 
     let is_complete = matches!(result, Ok(Ok(stored)) if stored == last);

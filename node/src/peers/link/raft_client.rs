@@ -63,12 +63,15 @@ impl RaftClient {
             "response to an append"
         );
 
+        let mut must_have_previous = previous <= known_stored;
+        if mutant::active(Mutant::LostEntryPassedOn) {
+            must_have_previous = false;
+        }
+
         let acked = match response {
             AppendResponse::Success => last,
             AppendResponse::PartialSuccess(stored) => stored,
-            AppendResponse::Conflict
-                if previous <= known_stored && !mutant::active(Mutant::LostEntryPassedOn) =>
-            {
+            AppendResponse::Conflict if must_have_previous => {
                 let evidence = "it is missing a log entry that it had acknowledged";
                 if let Some(boot) = self.read_peer(PeerState::running_boot) {
                     self.clients

@@ -258,7 +258,10 @@ impl PeerState {
         // Only a later leader could have truncated the peer's log. As long as the peer follows this
         // one, it must have every acknowledged entry, committed or not.
         let is_lost = hello.vote == Some(leader_vote) && hello.durable < Some(acked);
-        if !is_lost || mutant::active(Mutant::OlderDiskAccepted) {
+        if !is_lost {
+            return None;
+        }
+        if mutant::active(Mutant::OlderDiskAccepted) {
             return None;
         }
 

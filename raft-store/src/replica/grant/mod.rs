@@ -361,9 +361,12 @@ impl Signed {
     /// Returns the entry that must be committed before the signature is released, or `None` if
     /// every node would produce the same signature anyway.
     pub(super) fn to_record(&self) -> Option<Record> {
+        if mutant::active(Mutant::RecordSkipped) {
+            return None;
+        }
+
         match self.grant.signature_mode {
             SignatureMode::Deterministic => None,
-            SignatureMode::Recorded if mutant::active(Mutant::RecordSkipped) => None,
             // The rules resolve `Auto` before granting. Recording would be safe in any case.
             SignatureMode::Recorded | SignatureMode::Auto => Some(Record {
                 advance: Advance::new(&self.grant.key, &self.grant.consensus),

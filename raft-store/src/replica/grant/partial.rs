@@ -76,15 +76,18 @@ impl Replica {
     ) -> Result<AuthenticatedRequest, Refusal> {
         let payload = authentication_message(&key.hash(), bytes);
         let signature = authentication.unwrap_or_default();
-        let is_from_baker = if mutant::active(Mutant::BakersFromState) {
-            self.state().keys.get(&key.hash()).is_some_and(|key| {
+        let mut is_from_baker =
+            policy::find_authenticating_key(bakers, &payload, signature).is_some();
+        if mutant::active(Mutant::BakersFromState) {
+            is_from_baker = self.state().keys.get(&key.hash()).is_some_and(|key| {
                 policy::find_authenticating_key(&key.policy.authorized_keys, &payload, signature)
                     .is_some()
-            })
-        } else {
-            policy::find_authenticating_key(bakers, &payload, signature).is_some()
-        };
-        if !is_from_baker && !mutant::active(Mutant::BakerNotChecked) {
+            });
+        }
+        if mutant::active(Mutant::BakerNotChecked) {
+            is_from_baker = true;
+        }
+        if !is_from_baker {
             return Err(match authentication {
                 None => Refusal::NotAuthenticated,
                 Some(_) => Refusal::NotFromBaker,
@@ -113,20 +116,7 @@ impl Replica {
         // either the check below sees that, or the operator's command waits for this ticket.
         let ticket = self.register_request();
 
-        match &request.message {
-            SignableMessage::Operation(_) if mutant::active(Mutant::OperationWithShare) => {}
-            // Shares never sign a generic operation such as a transfer. The key's policy can't be
-            // trusted to forbid that, because it is part of the replicated state.
-            SignableMessage::Operation(_) => return Err(Refusal::SharedKey),
-            SignableMessage::Consensus(consensus) => {
-                match rules::check_granted(&self.state(), &Advance::new(&request.key, consensus)) {
-                    Err(_) if mutant::active(Mutant::PartNotGranted) => {}
-                    Err(Refusal::NeverGranted { .. })
-                        if mutant::active(Mutant::PartBeforeApplied) => {}
-                    checked => checked?,
-                }
-            }
-        }
+        self.check_partial(&request)?;
 
         self.auditor().emit(|| AuditEvent::Part {
             key: request.key.hash(),
@@ -137,6 +127,28 @@ impl Replica {
             request,
             _ticket: ticket,
         })
+    }
+
+    fn check_partial(&self, request: &AuthenticatedRequest) -> Result<(), Refusal> {
+        // Shares never sign a generic operation such as a transfer. The key's policy can't be
+        // trusted to forbid that, because it is part of the replicated state.
+        let SignableMessage::Consensus(consensus) = &request.message else {
+            if mutant::active(Mutant::OperationWithShare) {
+                return Ok(());
+            }
+            return Err(Refusal::SharedKey);
+        };
+
+        let checked = rules::check_granted(&self.state(), &Advance::new(&request.key, consensus));
+        if mutant::active(Mutant::PartNotGranted) {
+            return Ok(());
+        }
+        if mutant::active(Mutant::PartBeforeApplied)
+            && matches!(checked, Err(Refusal::NeverGranted { .. }))
+        {
+            return Ok(());
+        }
+        checked
     }
 
     /// Checks that `grant` is still for the most recently granted message in the applied state.

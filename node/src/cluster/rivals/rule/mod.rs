@@ -167,10 +167,10 @@ impl LocalCluster<'_> {
         }
 
         // Row 6. Signing waits for as long as the announcements continue.
-        if self.members.contains(&sender)
-            || is_lost
-            || (mutant::active(Mutant::RemovedNodePinned) && self.is_removed(sender))
-        {
+        if self.members.contains(&sender) || is_lost {
+            return Some(Verdict::Wait);
+        }
+        if mutant::active(Mutant::RemovedNodePinned) && self.is_removed(sender) {
             return Some(Verdict::Wait);
         }
 
@@ -368,8 +368,10 @@ fn updated_lost_nodes(
     let mut nodes = lost.nodes.clone();
     for (announced_id, member) in &announcement.members {
         let is_known = nodes.values().any(|node| node.member == *member);
-        if is_known || nodes.len() >= LOST_NODES_MAX || mutant::active(Mutant::MembersNotHandedOver)
-        {
+        if is_known || nodes.len() >= LOST_NODES_MAX {
+            continue;
+        }
+        if mutant::active(Mutant::MembersNotHandedOver) {
             continue;
         }
 
@@ -439,8 +441,10 @@ fn newer_foreign_message(key: &EnrolledKey, last: &LastSigned) -> Option<Consens
 }
 
 fn has_valid_signature(key: &EnrolledKey, last: &LastSigned) -> bool {
-    mutant::active(Mutant::CardSignatureUnverified)
-        || key.public_key.verify(&last.bytes, &last.signature).is_ok()
+    if mutant::active(Mutant::CardSignatureUnverified) {
+        return true;
+    }
+    key.public_key.verify(&last.bytes, &last.signature).is_ok()
 }
 
 #[cfg(test)]
