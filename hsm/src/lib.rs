@@ -6,8 +6,9 @@
 //! ```
 //!
 //! A vendor's library can hang, crash or corrupt memory, and a thread that is stuck inside it can't
-//! be stopped. The node therefore leaves loading it to a [`child`] process. The [`parent`] gives
-//! each request a deadline, and replaces the child if it exits or stops responding.
+//! be stopped. The node therefore leaves loading it to a [`child`], the *module process*. The
+//! [`parent`] gives each request a deadline, and replaces the child if it exits or stops
+//! responding.
 //!
 //! As in PKCS#11, a *module* is the vendor's library, and a *token* is a device or partition that
 //! holds keys. Use [`parent::Module`] to sign, and [`parent::Ceremony`] to manage keys.

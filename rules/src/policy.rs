@@ -8,8 +8,6 @@
 //!
 //! The first check uses the local state, which can be stale. Before reporting a refusal from it,
 //! the caller must confirm with a quorum that the state is current.
-//!
-//! A key's *authorized keys* are the client keys that can authenticate its requests.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +62,8 @@ pub struct FencingRequest {
 /// The sender of a request for a proof of possession.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Requester {
-    /// An operator using a node's admin socket, who needs no authorized key.
+    /// An operator using a node's admin socket, who needs no
+    /// [authorized key](crate::state::Policy::authorized_keys).
     Operator,
     /// A client of the signer API.
     Client {

@@ -205,7 +205,8 @@ pub struct HighWatermark {
 /// What may be signed at the level and round of a high watermark.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum WatermarkState {
-    /// Nothing can be signed, for example because another signer might have signed here.
+    /// Nothing can be signed, not even a retry, for example because another signer might have
+    /// signed here. *Closing* a level raises the watermark to this state, past all of its rounds.
     Closed,
     /// Exactly one message can be signed.
     Granted {

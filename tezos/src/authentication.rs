@@ -1,7 +1,7 @@
 //! The bytes that clients sign to authenticate their requests.
 //!
-//! Two keys are involved. The client signs these bytes with its own *authorized key*, while `key`
-//! is the baking key that it asks the signer to use. The leading `04` is the magic byte that Tezos
+//! Two keys are involved. The client signs these bytes with its own authorized key, while `key` is
+//! the baking key that it asks the signer to use. The leading `04` is the magic byte that Tezos
 //! reserves for authentication, so the client's signature is never valid on chain.
 
 use crate::{PublicKey, PublicKeyHash};

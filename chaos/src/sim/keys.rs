@@ -119,7 +119,7 @@ fn parse_key(text: &str) -> Option<KeyPair> {
     Some(KeyPair { secret, randomized })
 }
 
-/// SHA-256 of "quorate simulation <prefix> <set>", in base58check.
+/// SHA-256 of `quorate simulation <prefix> <set>`, in base58check.
 const ENCODED_KEYS: [&str; 12] = [
     "edsk3uucfGwwRtThBTbGQNVC9LJ92hahZPuKSe7MBeA4aE6EtpEwKw",
     "BLsk2CJUxyrmySecKusqjgygShcAMLsGFMu1dn4C2khJhdkvegobP6",

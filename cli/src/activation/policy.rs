@@ -1,7 +1,4 @@
-//! Decides how each kind of command responds to each hazard. Nothing here performs I/O.
-//!
-//! A *hazard* is a sign that something else may be signing with a key that is about to be enrolled
-//! or enabled.
+//! Decides how each kind of command responds to each [hazard](Hazard). Nothing here performs I/O.
 
 use super::Hazard;
 

@@ -1,7 +1,5 @@
-//! Looks for hazards in other clusters and on the chain. Nothing here decides what to do about
-//! them.
-//!
-//! A *hazard* is a sign that something else may be signing with a key.
+//! Looks for [hazards](Hazard) in other clusters and on the chain. Nothing here decides what to do
+//! about them.
 
 use futures_util::future::join_all;
 use node::cluster::fetch_announcement;

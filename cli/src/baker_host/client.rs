@@ -1,10 +1,4 @@
-//! A wallet, together with its bakers and the octez-client that can change it.
-//!
-//! A *wallet* is an Octez base directory, and an *alias* is its name for a key. A baker
-//! authenticates its requests with an *authorized key* from that wallet. A *roster* is a node's
-//! description of its cluster's nodes and enabled keys. A `Connection` is what `quorate connect`
-//! has stored for one cluster, and a `Frontend` holds the addresses of that cluster's load
-//! balancer.
+//! A [wallet](Wallet), together with its bakers and the octez-client that can change it.
 
 use std::path::Path;
 
@@ -32,7 +26,8 @@ use crate::local::wallets::{
 
 const OCTEZ_CLIENT: &str = "octez-client";
 
-/// Builds commands for one wallet. They run as its owner, so root never writes to the wallet.
+/// A wallet together with its bakers. The commands that it builds run as the wallet's owner, so
+/// root never writes to the wallet.
 pub(crate) struct WalletClient<'a> {
     pub(crate) wallet: Wallet,
     pub(crate) aliases: Vec<Alias>,
@@ -167,7 +162,8 @@ impl<'a> WalletClient<'a> {
         self.as_owner(&["mkdir", "-m", "700", &self.wallet.dir.to_string_lossy()])
     }
 
-    /// Returns the command that creates its authorized key, unless it has one.
+    /// Returns the command that creates its
+    /// [authorized key](rules::state::Policy::authorized_keys), unless it has one.
     pub(crate) async fn authorized_key_command_if_missing(&self) -> Option<ShellCommand> {
         if self
             .aliases

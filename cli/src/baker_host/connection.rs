@@ -1,7 +1,6 @@
 //! One cluster's files on a baker host: its record and its load balancer's configuration.
 //!
-//! The *record* lists the cluster's nodes and keys, and the wallets that use it. A host can connect
-//! to several clusters, so each has a numbered *slot* that determines its file names.
+//! The *record* lists the cluster's nodes and keys, and the wallets that use it.
 //!
 //! The *follower* (`quorate connect --follow`) rewrites these files when the nodes change.
 
@@ -24,6 +23,8 @@ use super::slot::{ConnectionSlot, directory, write, write_like};
 use crate::Result;
 use crate::local::machine::Machine;
 
+/// What `quorate connect` sets up for one cluster: a record of that cluster, and an HAProxy
+/// instance in front of its nodes. A host can have several, each in its own [`ConnectionSlot`].
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct Connection {
     pub(crate) slot: ConnectionSlot,
@@ -45,7 +46,8 @@ impl Connection {
             .collect()
     }
 
-    /// Reads a slot. A configuration without a record, as version 0.7.0 left it, is adopted.
+    /// Reads a [slot](ConnectionSlot). A configuration without a record, as version 0.7.0 left it,
+    /// is adopted.
     pub(crate) fn load(slot: &ConnectionSlot) -> Result<Option<Self>> {
         let record = read_record(&slot.record_file())?;
         // A file such as `haproxy-2.cfg` may just be the operator's own, or a copy of ours.

@@ -1,7 +1,7 @@
-//! The addresses at which wallets reach a load balancer.
+//! The addresses at which [wallets](crate::local::wallets::Wallet) reach a load balancer.
 //!
-//! A *wallet* is an Octez base directory. Each of its entries (`Alias`) can name a remote signer as
-//! `http://HOST:PORT/KEY`. The *binds* are the addresses on which HAProxy listens.
+//! Each of a wallet's aliases can name a remote signer as `http://HOST:PORT/KEY`. The *binds* are
+//! the addresses on which HAProxy listens.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
@@ -20,6 +20,7 @@ const HOST_NAMES: [&str; 2] = ["host.containers.internal", "host.docker.internal
 
 const LOOPBACK_URL_PARTS: [&str; 4] = ["//127.", "//[::1]:", "//localhost:", "//0.0.0.0:"];
 
+/// Where a connection's load balancer listens.
 pub(crate) struct Frontend {
     /// The URL for programs on this host.
     pub(crate) url: String,

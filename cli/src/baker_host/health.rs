@@ -1,8 +1,7 @@
 //! Fetches a cluster's health for display on the baker host, from the node that knows it best.
 //!
 //! A node's view is *partial* if the node is cut off, behind, starting or stopping, so that its
-//! peers know better. Its *outlook* rates the headline as good, a warning or bad, and its *roster*
-//! lists the cluster's nodes and enabled keys.
+//! peers know better. Its *outlook* rates the headline as good, a warning or bad.
 //!
 //! **Invariant:** no problem in the result has a fix or a command that a node has sent. Headlines,
 //! diagnoses and summaries are the node's own text.

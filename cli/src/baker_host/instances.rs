@@ -1,8 +1,6 @@
 //! Lists the running bakers one by one, and works out which of them the cluster can't tell apart.
 //!
-//! Bakers on one host differ only in their *authorized key*: the key in their wallet (Octez base
-//! directory) with which they authenticate requests. A `WalletClient` is a wallet together with its
-//! bakers, and a `RosterKey` is an enabled key as the cluster reports it.
+//! Bakers on one host differ only in their [authorized key](rules::state::Policy::authorized_keys).
 //!
 //! Two separate questions are asked about a pair of bakers. `is_indistinguishable_from` is about
 //! evidence: whether a signature can be credited to one of them. `competes_with` is about harm:

@@ -1,9 +1,5 @@
-//! Finds the bakers and wallets of this host, combining a fresh search with what its connections
-//! remember.
-//!
-//! A *wallet* is an Octez base directory, and a [`WalletClient`] is an opened wallet together with
-//! its bakers. A [`Connection`] is what `quorate connect` has stored for one cluster, including the
-//! wallets that use that cluster.
+//! Finds the bakers and [wallets](Wallet) of this host, combining a fresh search with what its
+//! connections remember.
 
 use std::collections::BTreeSet;
 use std::path::Path;

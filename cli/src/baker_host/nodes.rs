@@ -1,7 +1,6 @@
 //! The requests that a baker host sends directly to the nodes.
 //!
-//! A *roster* is a node's unauthenticated description of its cluster's nodes and keys. A *node
-//! list* contains no keys, and is signed with the sender's identity key.
+//! A *node list* contains no keys, and is signed with the sender's identity key.
 //!
 //! Use `best_roster` for diagnosis, where any node's word will do, and `trusted_roster` if the
 //! result will configure a load balancer. Even then, the baking keys in it are unauthenticated.
@@ -30,7 +29,7 @@ const GRACE: Duration = Duration::from_secs(1);
 /// How often a node can announce a change that doesn't materialize before we stop listening to it.
 const FALSE_ALARMS_MAX: u8 = 10;
 
-/// Why none of the recorded nodes has provided a roster.
+/// Why none of the recorded nodes has provided a [roster](Roster).
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum NoRoster {
     /// Nothing responded at all.

@@ -1,7 +1,5 @@
-//! Where a baker host keeps the files of each connection.
-//!
-//! A *connection* is what `quorate connect` sets up for one cluster: a record of that cluster, and
-//! an HAProxy instance in front of its nodes.
+//! Where a baker host keeps the files of each
+//! [connection](crate::baker_host::connection::Connection).
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};

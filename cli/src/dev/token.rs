@@ -1,7 +1,5 @@
 //! Creates a SoftHSM token for each node of a local cluster. SoftHSM can't sign with a tz4 key, so
 //! that key is sealed instead: stored in a file that only the token can decrypt.
-//!
-//! A `Ceremony` is a logged-in connection to a token, for managing its keys.
 
 use std::fs;
 use std::path::{Path, PathBuf};

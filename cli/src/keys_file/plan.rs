@@ -1,7 +1,7 @@
 //! Plans the commands that change the enrolled keys to match a file.
 //!
-//! A key's *generation* counts the commands applied to it. Each command states the generation that
-//! it expects, so that the cluster refuses it after a concurrent change.
+//! Each command states the key [generation](rules::state::EnrolledKey::generation) that it expects,
+//! so that the cluster refuses it after a concurrent change.
 //!
 //! **Invariant:** a plan never lowers a high watermark, and never changes a key that the file does
 //! not list.

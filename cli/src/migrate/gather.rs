@@ -1,8 +1,8 @@
 //! Validates the high watermarks from all sources and merges them for one enrollment.
 //!
-//! A level or round is *closed* if it counts as signed, and a watermark without a round closes its
-//! whole level. Some signers *misread* the level of tz4 attestations, so we compare those
-//! watermarks with a *trusted* level, which that bug can't have affected.
+//! A watermark without a round [closes](rules::state::WatermarkState::Closed) its whole level. Some
+//! signers *misread* the level of tz4 attestations, so we compare those watermarks with a *trusted*
+//! level, which that bug can't have affected.
 //!
 //! A watermark that is too low allows double signing, and one that is too high can never be
 //! lowered. We therefore neither skip nor import an implausible one: it is an error until the

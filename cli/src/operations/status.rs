@@ -1,7 +1,7 @@
 //! Gathers the status of the local node, and of every cluster that this host bakes with.
 //!
-//! A *connection* is what `quorate connect` has stored for one cluster. It includes the load
-//! balancer through which this host's baker reaches that cluster.
+//! Each [connection](Connection) includes the load balancer through which this host's baker reaches
+//! its cluster.
 
 use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;

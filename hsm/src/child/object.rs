@@ -1,7 +1,8 @@
-//! Searches for, inspects and destroys the key objects on a token, working around vendor quirks.
+//! Searches for, inspects and destroys the key objects on a [token](crate), working around vendor
+//! quirks.
 //!
-//! A *token* is the PKCS#11 device or partition that holds the keys. A key's *name* is its
-//! `CKA_ID`, its `CKA_LABEL` or both, and the token doesn't require either to be unique.
+//! A key's *name* is its `CKA_ID`, its `CKA_LABEL` or both, and the token doesn't require either to
+//! be unique.
 
 use cryptoki::error::{Error, RvError};
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle};

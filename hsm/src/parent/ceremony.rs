@@ -11,9 +11,8 @@
 //! | A crash or a timeout | Roll back in a new process, and give up |
 //! | Anything else | Roll back in a new process, and retry there |
 //!
-//! *Sealing* encrypts a secret with a key that can't leave the token. A *challenge* is a random
-//! message that a private key signs to prove that it matches a public key. A *refusal* is an error
-//! that a retry would repeat, whereas an *outage* says nothing about the operation itself.
+//! A *refusal* is an error that a retry would repeat, whereas an *outage* says nothing about the
+//! operation itself.
 //!
 //! **Invariant:** a rollback deletes only objects with the random ID generated for that change.
 //! Deleting by name could destroy an existing key: some modules list no keys while their device is
@@ -86,7 +85,7 @@ pub async fn initialize(
     Ok(token)
 }
 
-/// A logged-in connection to a token, for managing its keys.
+/// A logged-in connection to a token, for one-off operations such as generating a key.
 #[derive(Debug)]
 pub struct Ceremony {
     config: TokenConfig,

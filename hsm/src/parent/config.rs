@@ -1,8 +1,4 @@
-//! The settings for connecting to a token.
-//!
-//! A *token* is the PKCS#11 device or partition that holds the keys. The *module process* is the
-//! child process that loads the vendor's PKCS#11 library, and a *ceremony* is a one-off operation
-//! such as generating a key.
+//! The settings for connecting to a [token](crate).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -13,8 +9,8 @@ use tezos::PublicKeyHash;
 
 use crate::{KeyName, TokenName};
 
-/// The timeout for each step of a key ceremony. Small tokens take many seconds to generate an RSA
-/// key.
+/// The timeout for each step of a key [ceremony](crate::parent::Ceremony). Small tokens take many
+/// seconds to generate an RSA key.
 pub(super) const CEREMONY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Which token and keys to use, and how to run their module.
@@ -39,7 +35,7 @@ pub struct WantedKey {
     pub public_key_hash: Option<PublicKeyHash>,
 }
 
-/// How to start the module process. The program calls [`crate::child::main`].
+/// How to start the [module process](crate). The program calls [`crate::child::main`].
 #[derive(Clone, Debug)]
 pub struct LaunchConfig {
     pub program: PathBuf,

@@ -1,8 +1,5 @@
-//! Establishes a connection to a token: starts a module process, logs in and finds the keys.
-//!
-//! The *module process* is the child process that loads the vendor's PKCS#11 library. The
-//! *supervisor* is the background task that calls `connect`, and calls it again whenever the
-//! connection fails.
+//! Establishes a connection to a token: starts a [module process](crate), logs in and finds the
+//! keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

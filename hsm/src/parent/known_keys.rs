@@ -1,7 +1,7 @@
 //! Pins each key name to one public key, so that swapping the token can't substitute a key (R29).
 //!
-//! A key's *name* is its PKCS#11 ID, its label or both, which another token could use for a
-//! different key. The expected keys outlive a reconnect, but are kept only in memory.
+//! Another token could use the same name for a different key. The expected keys outlive a
+//! reconnect, but are kept only in memory.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Keeps a node's processes from loading a module while a ceremony is changing its token.
+//! Keeps a node's processes from loading a module while a [ceremony](crate::parent::Ceremony) is
+//! changing its token.
 //!
 //! A TPM is unresponsive while it generates a key, which makes the node restart its module process.
 //! In `C_Initialize`, tpm2-pkcs11 1.9 then waits for the TPM while holding a read lock on its
@@ -6,9 +7,6 @@
 //! and a retry would fail in the same way.
 //!
 //! Safety doesn't depend on this lock, so a process that can't acquire it continues without it.
-//!
-//! A *module* is a vendor's PKCS#11 library, and a *ceremony* is a one-off operation such as
-//! generating a key.
 
 use std::fs::{File, TryLockError};
 use std::sync::Arc;

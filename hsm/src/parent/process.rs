@@ -1,7 +1,8 @@
-//! Multiplexes requests over the socket to a module process, and detects when the process dies.
+//! Multiplexes requests over the socket to a [module process](crate), and detects when the process
+//! dies.
 //!
-//! The *module process* is the child process that loads the vendor's PKCS#11 library. It handles
-//! requests concurrently, so each response repeats the number of its request.
+//! The module process handles requests concurrently, so each response repeats the number of its
+//! request.
 
 use std::collections::BTreeMap;
 use std::io;

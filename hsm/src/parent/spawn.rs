@@ -1,6 +1,4 @@
-//! Spawns a module process, and reaps it when it exits.
-//!
-//! The *module process* is the child process that loads the vendor's PKCS#11 library.
+//! Spawns a [module process](crate), and reaps it when it exits.
 
 use std::io;
 use std::os::fd::OwnedFd;

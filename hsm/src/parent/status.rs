@@ -1,7 +1,4 @@
-//! The health of a token and its keys, as the supervisor publishes it.
-//!
-//! A *token* is the PKCS#11 device or partition that holds the keys, and the *supervisor* is the
-//! background task that keeps it connected.
+//! The health of a [token](crate) and its keys, as the supervisor publishes it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! Most of them depend on facts that the replicated state machine can't see, such as the chain head
 //! or the nodes' keystores.
-//!
-//! A key's *first level* on a chain is the lowest level that its policy lets it sign there.
 
 use std::slice;
 
@@ -164,8 +162,8 @@ async fn check_settings(admin: &Admin, command: &OperatorCommand) -> Result<(), 
     Ok(())
 }
 
-/// Requires a first level for every listed chain. Without one, a bogus first request could raise
-/// the high watermark far enough to block the key for months.
+/// Requires a [first level](Chains) for every listed chain. Without one, a bogus first request
+/// could raise the high watermark far enough to block the key for months.
 fn check_first_levels(chains: &Chains) -> Result<(), String> {
     if let Some(chain) = chains.without_first_level() {
         return Err(format!(

@@ -3,8 +3,7 @@
 //! The operator gives every node the same list, and each one computes the same cluster ID and node
 //! IDs from it without having to contact the others.
 //!
-//! The result is the node's *binding*: the cluster ID, the members and its own node ID. A member's
-//! *fingerprint* is the hash of the public key that identifies it to its peers.
+//! The result is the node's [binding](ClusterBinding).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,15 +1,14 @@
 //! Exchanges peer status messages ("hellos") with the other members.
 //!
 //! A hello is answered with a hello, so one exchange updates both nodes. Exchanges normally happen
-//! twice a second, and on every heartbeat until the two nodes trust each other.
+//! twice a second, and on every heartbeat until the two nodes [trust](crate::peers::peer_table)
+//! each other.
 //!
 //! Changes to this node's capabilities, trusted peers, connectivity or leadership are sent
 //! immediately. The leader needs to know who can take over, and a node with a hung disk can learn
 //! of a new leader in no other way.
 //!
-//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
-//! sign of a restored or cloned disk. Raft messages are accepted only between nodes that trust each
-//! other.
+//! Raft messages are accepted only between nodes that trust each other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! Joins a new node to an existing cluster.
 //!
 //! The new node polls the members that were passed to `quorate init --join` until an operator has
-//! added it to the cluster. The reply contains its *binding*: the cluster ID, the members and its
-//! own node ID.
+//! added it to the cluster. The reply contains its [binding](ClusterBinding).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,8 @@
 //! Checks the sender of each request on the peer port, and routes the request to the component that
 //! handles it.
 //!
-//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
-//! sign of a restored or cloned disk. A node key is *pinned* if it belongs to a current or former
-//! member. Only *discovery* requests, which carry announcements and fencing orders, are handled
-//! here without one.
+//! Only discovery requests, which carry announcements and fencing orders, are handled here without
+//! a [pinned](crate::peers::pins) node key.
 
 use std::future::pending;
 use std::net::IpAddr;
@@ -75,7 +73,8 @@ impl PeerService for Weak<Inner> {
 }
 
 impl Inner {
-    /// Checks that this node and the sender trust each other enough for this kind of request.
+    /// Checks that this node and the sender [trust](crate::peers::peer_table) each other enough for
+    /// this kind of request.
     fn check_sender(
         &self,
         peer: Peer,

@@ -1,8 +1,5 @@
 //! Gives any node consistent access to the replicated state, by going through the leader: proposals
 //! for writing, and read barriers for reading.
-//!
-//! A key's *generation* counts the commands that have been applied to it. A command that names an
-//! earlier one is stale.
 
 use raft_store::replica::{CommitError, Committed};
 use rules::NodeId;

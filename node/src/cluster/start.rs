@@ -2,9 +2,6 @@
 //!
 //! Startup has two phases. The peer port opens immediately, but trusts no one. Raft starts once the
 //! node is bound to a cluster, whether by an earlier run, by a bootstrap or by joining.
-//!
-//! A *binding* records the cluster ID, the members and this node's ID. The *pins* are the node keys
-//! that the peer port accepts as members.
 
 use std::fmt;
 use std::sync::atomic::AtomicBool;

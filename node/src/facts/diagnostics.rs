@@ -1,7 +1,7 @@
 //! Publishes this node's [`NodeDiagnostics`] in its status messages, and reads its peers'.
 //!
 //! Diagnostics are the facts that only one node knows, such as its recent refusals, its last drill
-//! and its *faults*: the ongoing errors that its components report.
+//! and its [faults](Fault).
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,6 +1,4 @@
 //! Combines the replicated state and the chain monitor's records into facts about each key.
-//!
-//! A *tally* is what the chain monitor has observed about one key on the monitored chain.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Collects what this node knows about its cluster. The `status` crate draws the conclusions.
 //!
 //! The main source is the `View`, this node's possibly stale picture of Raft and its peers. A
-//! node's *capabilities* are its usable keys and its health, its *faults* are the ongoing errors of
-//! its components, and *old nodes* are the members of a lost cluster.
+//! node's *capabilities* are its usable keys and its health, and *old nodes* are the members of a
+//! lost cluster.
 
 mod clocks;
 mod diagnostics;

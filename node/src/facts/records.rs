@@ -1,8 +1,4 @@
 //! Exchanges the chain monitor's records with peers.
-//!
-//! The chain monitor is called the *witness* in code. Its records are *findings*, which prove that
-//! another signer has used a key, *stop records*, which say why a key was disabled, and *tallies*,
-//! which count each key's signatures and misses.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -81,7 +77,7 @@ impl Observer {
         self.witness.stop_records(keys)
     }
 
-    /// Writes any changes to the findings and stop records to disk.
+    /// Writes any changes to the findings and [stop records](rules::change::StopRecord) to disk.
     pub(crate) fn save_records(&self) -> io::Result<()> {
         let Some(cluster) = self.cluster.view().borrow().cluster_id else {
             return Ok(());

@@ -18,7 +18,8 @@ use super::{Observer, milliseconds};
 /// The number of recent attestations that are listed for each key.
 const LEVELS_MAX: usize = 8;
 
-/// The nodes and keys of a cluster. No field can hold free text.
+/// One node's description of its cluster's nodes and enabled keys. It is unauthenticated, so no
+/// field can hold free text.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Roster {
     /// The ID of the cluster, in hexadecimal. Version 0.7.0 doesn't report it.

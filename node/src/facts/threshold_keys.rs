@@ -1,9 +1,5 @@
 //! Collects what the members know about threshold keys.
 //!
-//! A threshold key is a BLS key that is divided into one *share* per node. A *split* is one such
-//! set of shares, and splitting the key again supersedes it. Each node keeps a local *trust state*,
-//! which records the newest split of each key and the clients that its share signs for.
-//!
 //! A node persists only statements that the full key has signed. Any other claim counts only while
 //! its sender is a member, so a compromised node has no influence after it is removed.
 
@@ -45,7 +41,7 @@ impl Observer {
             .collect()
     }
 
-    /// Stores the newest splits that the other members know.
+    /// Stores the newest [splits](tezos::Sharing) that the other members know.
     pub(super) fn sync_threshold_keys(&self, view: &View) {
         let splits: Vec<_> = self
             .peer_diagnostics(view)

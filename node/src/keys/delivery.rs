@@ -11,8 +11,7 @@
 //!    ◄── stored ─────────────────────────────────
 //! ```
 //!
-//! A *token* is an HSM as PKCS#11 presents it, and a `Ceremony` is a logged-in connection to one. A
-//! *sealed* key is a file that only a token can decrypt, and can't be delivered.
+//! A sealed key can't be delivered.
 //!
 //! **Invariant:** only the sender can start a delivery. No message requests a secret key, and no
 //! `Receipt` contains one.
@@ -139,7 +138,7 @@ fn encrypt_file(path: &Path, password: &PasswordSource, receiver_key: &[u8]) -> 
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// Our X25519 key for each accepted offer of a key file, by sender and offered key. Offers from
-    /// HSMs need no entry, because the token stores the RSA key.
+    /// HSMs need no entry, because the [token](hsm) stores the RSA key.
     offers: BTreeMap<(NodeId, PublicKeyHash), EphemeralPrivateKey>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Decrypting a file takes 20 ms, so a reload decrypts only new and changed ones.
 //!
-//! Every load also checks the settings of the keystores that use a PKCS#11 *token* (an HSM or a
-//! TPM). Those connect in the background, where a mistake couldn't fail the load.
+//! Every load also checks the settings of the keystores that use a PKCS#11 [token](hsm). Those
+//! connect in the background, where a mistake couldn't fail the load.
 
 use std::collections::BTreeMap;
 use std::fs::File;

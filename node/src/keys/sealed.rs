@@ -1,6 +1,6 @@
 //! Reads and writes sealed key files, which are named `<public key hash>.sealed`.
 //!
-//! A sealed file is encrypted with a *sealing key* that can't leave its PKCS#11 token, so a stolen
+//! A sealed file is encrypted with a sealing key that can't leave its PKCS#11 token, so a stolen
 //! disk alone doesn't reveal the key. Unlike signing inside the token, this also works for tz4
 //! keys.
 //!

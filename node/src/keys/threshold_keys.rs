@@ -4,8 +4,8 @@
 //! that bakers authenticate with) can request a partial signature. This can't be part of the
 //! replicated state, which a compromised leader controls.
 //!
-//! A key's *policy*, which is replicated, also lists authorized keys. Its *generation* increases
-//! with every operator command that changes the key.
+//! A key's policy, which is replicated, also lists authorized keys. A split is *retired* once it
+//! has been deleted or superseded.
 //!
 //! **Invariant:** information from other nodes can only revoke trust. Only the operator of this
 //! host can grant it.
@@ -212,8 +212,9 @@ pub struct TrustRecord {
     #[serde(rename = "used")]
     ever_listed: BTreeSet<PublicKeyHash>,
     revoked: BTreeSet<PublicKeyHash>,
-    /// The newest policy generation seen so far. After a restart, the replicated state can briefly
-    /// show older policies, which must not revoke anything.
+    /// The newest policy [generation](rules::state::EnrolledKey::generation) seen so far. After a
+    /// restart, the replicated state can briefly show older policies, which must not revoke
+    /// anything.
     generation: u64,
 }
 

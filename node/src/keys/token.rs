@@ -1,7 +1,8 @@
 //! The keystore for keys that sign inside a PKCS#11 token, such as an HSM.
 //!
-//! The `hsm` crate runs the vendor's library in a child process, the *module process*, and restarts
-//! it when necessary. We send it the digests of authorized messages, and verify what comes back.
+//! The `hsm` crate runs the vendor's library in a child process, the [module process](hsm), and
+//! restarts it when necessary. We send it the digests of authorized messages, and verify what comes
+//! back.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,8 +1,7 @@
 //! The read-only ops port, which serves the status page, health checks and metrics.
 //!
 //! The `Monitor` supplies the latest results of the health checks. The `Observer` collects the more
-//! detailed facts behind the status page and the *roster*, the list of nodes and keys that a baker
-//! host needs.
+//! detailed facts behind the status page and the [roster](crate::facts::Roster).
 
 pub mod health;
 pub mod heartbeat_url;

@@ -4,9 +4,8 @@
 //! starts with a handshake slot, from a reserved pool if it comes from a member's address. Only by
 //! proving a member's key can it exchange that for one of the member's long-lived connection slots.
 //!
-//! A member's key is *pinned*: its fingerprint is in the `PinSet`. Cluster traffic and
-//! `quorate drill` require a pinned key, whereas `quorate join` and *discovery* (the exchange of
-//! announcements between competing clusters) accept any key.
+//! Cluster traffic and `quorate drill` require a [pinned](crate::peers::pins) key, whereas `quorate
+//! join` and *discovery* (the exchange of announcements between competing clusters) accept any key.
 
 use std::error::Error;
 use std::io;

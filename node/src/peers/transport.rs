@@ -3,7 +3,7 @@
 //! A real node uses [`TlsTransport`](super::tls_transport::TlsTransport). The simulator substitutes
 //! a network that delays, drops and duplicates messages.
 //!
-//! A node accepts only the pinned node keys of current and former members. An *unpinned* call skips
+//! A node accepts only the pinned node keys of current and former members. An unpinned call skips
 //! that check, so that competing clusters can discover each other.
 
 use std::error::Error;

@@ -1,9 +1,9 @@
 //! Signs with this node's keystores, and decides whether a keystore failure is worth retrying.
 //!
 //! A *signature mode* says whether a signature is committed before it is released (`Recorded`), or
-//! needn't be because every node would produce the same one (`Deterministic`). A *device* is a
-//! hardware signer, and a *trial* is another attempt with a device that has failed. Setting
-//! `restarting` on an error marks it as transient, so that the request is retried.
+//! needn't be because every node would produce the same one (`Deterministic`). A *trial* is another
+//! attempt with a [device](crate::keys::device) that has failed. Setting `restarting` on an error
+//! marks it as transient, so that the request is retried.
 
 use std::sync::Arc;
 

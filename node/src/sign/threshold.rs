@@ -1,8 +1,9 @@
 //! Signs with a threshold key, of which each node holds only a share.
 //!
 //! The leader requests partial signatures from the other shareholders in parallel, and combines the
-//! first valid ones with its own. Only shares from the same *split* of the key can be combined. A
-//! node holds shares from two splits while the shares are being replaced, and signs with both.
+//! first valid ones with its own. Only shares from the same [split](Sharing) of the key can be
+//! combined. A node holds shares from two splits while the shares are being replaced, and signs
+//! with both.
 //!
 //! A `PartialGrant` is a shareholder's permission to sign. A node obtains one only for a request
 //! that it has authenticated itself, and whose message its own replicated state shows as granted.

@@ -1,12 +1,10 @@
-//! Maintains each key's tally of signed and missed levels.
+//! Maintains each key's [tally](Tally) of signed and missed levels.
 //!
 //! Signatures are counted from the replicated state every second. The figures that come from the
 //! chain are refreshed once a minute, and missed attestations more often while a key is quiet.
 //!
-//! A *tally* holds one key's counts for the current cycle, or for the UTC day while the cycle is
-//! unknown. Nodes share tallies in their hellos, and keep the copy with the highest version. A
-//! *poll* is the refresh that happens once a minute, and a key is *quiet* while it attests no new
-//! levels.
+//! Nodes share tallies in their hellos, and keep the copy with the highest version. A *poll* is the
+//! refresh that happens once a minute, and a key is *quiet* while it attests no new levels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,9 +5,8 @@
 //! attestation is absent. A delegate without rights therefore never raises a false alarm, and a
 //! lagging octez-node only delays the report.
 //!
-//! The results go into the key's *tally*, the counts that nodes share in their hellos. Misses
-//! during the *observation period*, the levels before a newly enabled key's first level, are
-//! intended.
+//! The results go into the key's [tally](Tally). Misses during the
+//! [observation period](rules::change::OBSERVATION_LEVELS) are intended.
 //!
 //! # Schedule
 //!

@@ -3,9 +3,8 @@
 //! Only the leader polls octez-node. Its records reach the other nodes in status messages, so every
 //! node can display them and the next leader can continue from them.
 //!
-//! The records hold up to three things per key. A *finding* is proof of another signer. A *stop
-//! record* says why the key was disabled, and whether the finding's alarm is still raised. A
-//! *tally* counts the key's signed and missed levels.
+//! The records hold up to three things per key: a [stop record](StopRecord), a
+//! [tally](crate::hello::tally::Tally) and a *finding*, which is proof of another signer.
 //!
 //! **Invariant:** nothing here authorizes a signature. The only change to the replicated state is
 //! to disable a key, which requires a valid signature that this cluster can't have produced (see

@@ -1,8 +1,6 @@
-//! The RPCs that refresh a key's tally once a minute.
+//! The RPCs that refresh a key's [tally](Tally) once a minute.
 //!
 //! Access lists and proxies can block any RPC, so a failure only leaves its own figure unknown.
-//!
-//! A *tally* holds a key's counts of signed and missed levels in this cycle.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

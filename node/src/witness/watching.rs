@@ -4,13 +4,13 @@
 //! this cluster doesn't sign. The leader therefore polls on every interval while a key is quiet,
 //! but only once a minute while it is signing or after it has been unused for an hour.
 //!
-//! An *interval* is `witness_interval`, 5 s by default. A key's *generation* counts the commands
-//! that have been applied to it.
+//! An *interval* is `witness_interval`, 5 s by default.
 //!
 //! The signer that this cluster replaced may have left legitimate preattestations in the mempool.
 //! Each key's *watch* therefore first obtains a *start head*, a block baked after the watch began,
-//! and accepts only later levels as proof. A new generation needs a new start head, because the key
-//! may have been disabled and used elsewhere in between.
+//! and accepts only later levels as proof. A new
+//! [generation](rules::state::EnrolledKey::generation) needs a new start head, because the key may
+//! have been disabled and used elsewhere in between.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! Errors for frames that are invalid or come from a newer version.
-//!
-//! A *frame* is one encoded value: a format byte, a checksum and a bincode body.
 
 use std::io;
 

@@ -1,8 +1,7 @@
 //! Creates, resets and erases data directories, for `quorate init` and `quorate erase`.
 //!
-//! A node's *key* is the one that authenticates it to its peers, not a baking key, and its
-//! *fingerprint* is the hash of the public key. `mirror` is the path of the rollback guard's
-//! optional copy on another volume.
+//! A node's *key* is the one that authenticates it to its peers, not a baking key. `mirror` is the
+//! path of the rollback guard's optional copy on another volume.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

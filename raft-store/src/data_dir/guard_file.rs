@@ -5,10 +5,6 @@
 //! - A clean shutdown restores format 1: one frame with the guard, and the peer records in their
 //!   own file. This is the only format that versions up to 0.7.0 read.
 //!
-//! A *peer record* holds the highest values that a peer has reported, so that a restored or cloned
-//! peer can be detected. The guard's *mirror* is an optional copy on another volume, which reveals
-//! a restored data directory.
-//!
 //! **Invariant:** both formats use the same file name, and one replaces the other atomically. No
 //! version can therefore find a stale guard beside a current one that it doesn't know about.
 
@@ -89,7 +85,7 @@ impl GuardFile {
         }
     }
 
-    /// Durably stores the guard and the peer records in format 2.
+    /// Durably stores the guard and the [peer records](PeerRecord) in format 2.
     pub(super) fn write(
         &mut self,
         guard: &RollbackGuard,

@@ -17,9 +17,6 @@
 //!   converting/       staged files while an older version's directory is being converted
 //! ```
 //!
-//! A *peer record* holds the highest values that a peer has reported, so that a restored or cloned
-//! peer can be detected.
-//!
 //! A node uses the directory in this order:
 //!
 //! 1. `open` locks it and loads the small files, which is enough to identify the node to its peers.
@@ -304,7 +301,7 @@ impl DataDir {
     }
 
     /// Opens the log and checks it against the rollback guard, then starts updating the guard and
-    /// the peer records in the background. Call this only once.
+    /// the [peer records](crate::hello::PeerRecord) in the background. Call this only once.
     pub fn open_store(&self, auditor: &Auditor) -> Result<Log, DataDirError> {
         let preopened = self.preopened_log.lock().take();
         let log = preopened.unwrap_or_else(|| self.files.open_database(&self.guard))?;

@@ -1,8 +1,6 @@
-//! The in-memory table of peer records, which is saved along with the rollback guard.
+//! The in-memory table of [peer records](PeerRecord), which is saved along with the rollback guard.
 //!
-//! A *peer record* holds the highest values that a peer has reported, so that a restored or cloned
-//! peer can be detected. These include its *boot*: a counter and a nonce that identify one run of
-//! the peer. The record also holds the peer's last known address.
+//! A peer record also holds the peer's last known address.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,7 +25,7 @@ impl PeerRecords {
         self.0.lock().entry(peer).or_default().check(hello)
     }
 
-    /// Returns the boot that the peer reported in its last trusted status message.
+    /// Returns the [boot](Boot) that the peer reported in its last trusted status message.
     #[must_use]
     pub fn boot(&self, peer: NodeId) -> Option<Boot> {
         self.0.lock().get(&peer)?.boot

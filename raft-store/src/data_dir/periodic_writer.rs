@@ -1,8 +1,5 @@
-//! Keeps the rollback guard, its mirror and the peer records up to date on disk.
-//!
-//! The guard's *mirror* is an optional copy on another volume, which reveals a restored data
-//! directory. A *peer record* holds the highest values that a peer has reported, so that a restored
-//! or cloned peer can be detected.
+//! Keeps the rollback guard, its [mirror](crate::data_dir::guard_check) and the
+//! [peer records](PeerRecord) up to date on disk.
 
 use std::collections::BTreeMap;
 use std::io;

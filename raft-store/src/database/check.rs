@@ -2,7 +2,6 @@
 //! consistent with each other.
 //!
 //! An entry is *purged* when it is dropped from the start of the log because a snapshot covers it.
-//! An *extent* says how far the durable vote, log and commit position reach.
 
 use std::path::PathBuf;
 
@@ -163,7 +162,7 @@ impl Inventory {
         Ok(())
     }
 
-    /// Returns the extent of the log alone.
+    /// Returns the [extent](DurableExtent) of the log alone.
     pub(crate) fn durable_log(&self) -> DurableExtent {
         DurableExtent {
             vote: self.vote,

@@ -3,11 +3,9 @@
 //! Writes are queued and synced in the background. An appended entry is readable immediately from
 //! the [`EntryCache`], so a leader can replicate it in parallel with its own fsync.
 //!
-//! The database's `Progress` holds the *extent*: the synced vote and end of the log, plus the
-//! commit position. Each queued write carries an `Effect`, which updates the extent after the sync.
-//! The `Inventory` is what the database contained when it was opened.
-//!
-//! A *mutant* is a deliberate bug that the simulator must detect. None is active in production.
+//! The database's `Progress` holds the durable [extent](DurableExtent). Each queued write carries
+//! an `Effect`, which updates the extent after the sync. The `Inventory` is what the database
+//! contained when it was opened.
 //!
 //! The commit position reaches the extent as soon as openraft reports it, and the `COMMITTED` row
 //! only with the next append, so that it costs no fsync of its own. *Truncating* removes uncommitted

@@ -68,8 +68,8 @@ struct DiskState {
     completions: Vec<(u64, Completion)>,
     /// The latest in-place file write, kept so that [`MemoryDisk::tear_overwrite`] can damage it.
     overwrite: Option<Overwrite>,
-    /// Shared with the current process's log. Tracks its *extent*: the vote and log positions that
-    /// it knows to be synced, and how long the last sync took.
+    /// Shared with the current process's log. Tracks its durable
+    /// [extent](crate::database::DurableExtent).
     progress: Arc<Progress>,
     /// Set by [`MemoryDisk::hold_syncs`].
     syncs_held: bool,

@@ -4,8 +4,7 @@
 //! [`Grant`], sign the message in the grant, and pass the result to [`Replica::release`].
 //!
 //! An `AllowedConsensus` or `AllowedNonConsensus` is a message that has passed the key's policy
-//! check. A *mutant* is a deliberate bug that the simulator must detect. None is active in
-//! production.
+//! check.
 //!
 //! **Invariant:** permission to sign comes only from the outcome of an entry that this node
 //! proposed, never from leadership, a lease, a metric or a clock. An unknown outcome is a failure

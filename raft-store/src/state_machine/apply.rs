@@ -3,8 +3,7 @@
 //! [`rules::apply`] makes every decision. This module adds the bookkeeping around it: the state
 //! hash, the last applied entry and the audit events.
 //!
-//! A *row* is one named, encoded piece of the state, such as a key or a high watermark. The state
-//! hash is the XOR of the hashes of all rows.
+//! The state hash is the XOR of the hashes of all [rows].
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

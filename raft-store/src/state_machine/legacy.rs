@@ -1,6 +1,4 @@
 //! Migrates the state of versions up to 0.4.0, which stored it in RocksDB, to a snapshot.
-//!
-//! A *row* is one named, encoded piece of the state, such as a key or a high watermark.
 
 use std::io;
 
@@ -8,7 +6,8 @@ use super::apply::apply_membership;
 use super::{rows, snapshot_format};
 use crate::database::Log;
 
-/// Replaces the rows written by versions 0.1.0 to 0.4.0 with a snapshot.
+/// Replaces the [rows] written by versions 0.1.0 to 0.4.0 with a
+/// snapshot.
 ///
 /// The snapshot is durable before the rows are deleted, so this is safe to repeat after a crash.
 pub(super) fn migrate_rows(log: &Log) -> io::Result<()> {

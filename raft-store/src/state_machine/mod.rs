@@ -3,8 +3,7 @@
 //! Only the log and the latest snapshot are stored on disk, so a starting node replays the entries
 //! that follow the snapshot.
 //!
-//! A *row* is one named, encoded piece of the state, such as a key or a high watermark. Snapshots
-//! and the state hash are both built from rows.
+//! Snapshots and the state hash are both built from [rows].
 //!
 //! **Invariant:** a node that can't read an entry shuts down instead of skipping it (R36).
 

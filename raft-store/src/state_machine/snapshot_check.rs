@@ -4,8 +4,8 @@
 //! the check therefore comes from a different history, and installing it could lead to double
 //! signing (R2).
 //!
-//! A key's *generation* increases when an operator's command changes the key. At its own level and
-//! round, a *granted* watermark allows one message, and a *closed* one allows none.
+//! At its own level and round, a *granted* watermark allows one message, and a
+//! [closed](rules::state::WatermarkState::Closed) one allows none.
 
 use rules::log_format::INITIAL_FORMAT;
 use rules::state::{EnrolledKey, HighWatermark, State, WatermarkState};

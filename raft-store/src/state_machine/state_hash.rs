@@ -1,12 +1,11 @@
 //! A hash of the applied state, used to detect diverging nodes and incomplete snapshots.
-//!
-//! A *row* is one named, encoded piece of the state, such as a key or a high watermark.
 
 use serde::{Deserialize, Serialize};
 
 use crate::database::backend::Row;
 
-/// The version of the row encoding. Hashes with different layouts can't be compared.
+/// The version of the [row](crate::state_machine::rows) encoding. Hashes with different layouts
+/// can't be compared.
 const LAYOUT: u8 = 1;
 const LEN: usize = 16;
 

@@ -4,8 +4,7 @@
 //! level could block a key for years, and requests for made-up chains could grow the state without
 //! bound.
 //!
-//! A rise is measured from a watermark or from the key's *first level*, the lowest level that its
-//! policy allows on that chain.
+//! A rise is measured from a watermark or from the key's [first level](Chains).
 
 use std::collections::BTreeSet;
 

@@ -7,12 +7,11 @@
 //! high watermarks go through this file.
 //!
 //! An *advance* asks to raise a watermark for one message, a *record* stores that message's
-//! signature, and a *permit* allows a message that has no watermark. Nothing can be signed at a
-//! *closed* level and round.
+//! signature, and a *permit* allows a message that has no watermark.
 //!
-//! **Invariant:** no function here lowers a high watermark, removes a key, or reopens a closed
-//! level and round. Closing a level by mistake only costs a reward, whereas double signing gets the
-//! baker slashed.
+//! **Invariant:** no function here lowers a high watermark, removes a key, or reopens a
+//! [closed](crate::state::WatermarkState::Closed) level and round. Closing a level by mistake only
+//! costs a reward, whereas double signing gets the baker slashed.
 
 mod bakers;
 mod limits;

@@ -4,12 +4,6 @@
 //! Commands are atomic: a refused command leaves the state unchanged. Many of the helpers here can
 //! fail halfway, so a command that targets a key runs them on a copy, and stores it only on
 //! success.
-//!
-//! A key's *generation* counts the commands applied to it, so that a stale command can be refused.
-//! Its *first level* on a chain is the lowest level that it can sign there. *Closing* a level and
-//! round raises the watermark so that nothing can be signed at or below it, not even a retry.
-//! `mutant::active` guards a deliberate bug for the simulator to find, and is always false in
-//! production.
 
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
@@ -93,7 +87,8 @@ fn execute(
     }
 }
 
-/// Closes everything up to the highest levels that a replaced cluster may have `signed`.
+/// [Closes](crate::state::WatermarkState::Closed) everything up to the highest levels that a
+/// replaced cluster may have `signed`.
 ///
 /// This is safe however late or often the levels are reported, so generations are neither checked
 /// nor incremented.
@@ -149,7 +144,7 @@ fn check_generation(expected: u64, actual: u64) -> Result<(), Refusal> {
 }
 
 /// Enrolls a new key, or re-enrolls a disabled one. A re-enrolled key keeps its watermarks, and the
-/// higher of its old and new first levels applies.
+/// higher of its old and new [first levels](Chains) applies.
 fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<ApplyOutcome, Refusal> {
     let hash = enrollment.public_key.hash();
     let known = state.keys.get(&hash);

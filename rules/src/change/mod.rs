@@ -2,10 +2,11 @@
 //!
 //! High watermarks only know what this cluster has signed. A command can still cause double signing
 //! by *opening* messages that another signer has signed, and it can block a key for years by
-//! *closing* distant levels. Commands are therefore judged by their effect rather than their name:
+//! [closing](crate::state::WatermarkState::Closed) distant levels. Commands are therefore judged by
+//! their effect rather than their name:
 //!
 //! 1. [`rehearse`] applies them to a copy of the keys, and returns the [`Effect`] on each.
-//! 2. [`review`] weighs an effect against the [`Evidence`] and the operator's [`Intent`].
+//! 2. [`review()`] weighs an effect against the [`Evidence`] and the operator's [`Intent`].
 //!
 //! The CLI reviews a whole plan before it commits any of it, and the node reviews each command
 //! again before proposing it.

@@ -2,7 +2,7 @@
 //!
 //! The log doesn't say who disabled a key. Adding that would take a new log format, and stopping a
 //! key must neither wait for one nor rule out a rollback. The nodes therefore keep a [`StopRecord`]
-//! beside the log, which refers to the key's *generation*: the number of commands applied to it.
+//! beside the log, which refers to the key's [generation](crate::state::EnrolledKey::generation).
 //!
 //! **Invariant:** every field of a record only grows, so nodes can merge their copies in any order.
 

@@ -1,7 +1,4 @@
 //! The payloads of the commands that enroll a key and edit its policy.
-//!
-//! A key's *generation* counts the commands applied to it, so that a stale command can be refused.
-//! Its *first level* on a chain is the lowest level that it can sign there.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +14,7 @@ use crate::state::{Chains, KeyRole, Policy, SignatureMode};
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(remote = "Self")]
 pub struct Enrollment {
-    /// The key's expected generation, or 0 for a new key.
+    /// The key's expected [generation](crate::state::EnrolledKey::generation), or 0 for a new key.
     pub generation: u64,
     /// The key to enroll.
     pub public_key: PublicKey,
@@ -77,8 +74,8 @@ pub struct ImportedWatermark {
 
 /// Changes to a key's policy. Fields that are `None` keep their current value.
 ///
-/// A first level can be lowered only if it stays above the key's high watermarks. Changing the
-/// signature mode closes everything up to round 0 of the level after each watermark.
+/// A [first level](Chains) can be lowered only if it stays above the key's high watermarks.
+/// Changing the signature mode closes everything up to round 0 of the level after each watermark.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields are those of `Policy`")]

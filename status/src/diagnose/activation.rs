@@ -1,8 +1,7 @@
-//! Explains why an enabled key isn't signing yet: it is pending or in its observation period.
+//! Explains why an enabled key isn't signing yet: it is pending or in its
+//! [observation period](rules::change::OBSERVATION_LEVELS).
 //!
-//! A key is *pending* if its delegate has registered it for a future cycle. The *observation
-//! period* lasts until the chain reaches the key's *first level*, the lowest that it can sign. That
-//! wait gives the chain monitor time to detect another signer.
+//! The observation period lasts until the chain reaches the key's [first level](Chains).
 
 use rules::state::{Chains, KeyRole};
 use tezos::{Kind, Level};

@@ -5,8 +5,7 @@
 //!
 //! The chain only provides a *count* of misses (`missed_attestations`, which is `None` without
 //! recent data). The misses are *exact* if the count's latest rise was traced to specific levels. A
-//! rejected request is *foreign* if it didn't come from the baker. A new key's *observation period*
-//! lasts until its *first level*, the lowest that it can sign.
+//! rejected request is *foreign* if it didn't come from the baker.
 //!
 //! There are two judgments. `Activity::of` reacts to the first sign of trouble, because the
 //! headline must not claim that a failing key is signing. `diagnose` is slower to raise a problem
@@ -43,7 +42,7 @@ pub(crate) const THREE_LEVELS_S: u64 = 3 * BLOCK_TIME_S;
 pub(crate) enum Activity {
     /// The key isn't expected to attest: it is disabled, pending, retired or a companion key.
     Inactive,
-    /// The chain hasn't reached the key's first level.
+    /// The chain hasn't reached the key's [first level](rules::state::Chains).
     Observing,
     /// Rights have passed since the key's last attestation.
     Stopped,
@@ -340,9 +339,9 @@ fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
     has_recent_misses || was_last_missed || was_refused
 }
 
-/// Returns the rejected attestation requests that came after the last attestation.
-/// Refusals below the first level don't count, because the observation period is meant to cause
-/// them.
+/// Returns the rejected attestation requests that came after the last attestation. Refusals below
+/// the first level don't count, because the [observation period](rules::change::OBSERVATION_LEVELS)
+/// is meant to cause them.
 fn rejections_since_attesting<'a>(
     facts: &'a Facts,
     key: &'a KeyFacts,

@@ -1,9 +1,9 @@
 //! Decides whether refused and failed requests amount to a problem.
 //!
-//! A *refusal* is a decision not to sign, and a *failure* means that no decision was reached. Each
-//! node groups both by key, message kind and reason into `RejectionStats`. There, `in_a_row` counts
-//! the requests since the node last returned a signature for that key and kind, while `last.count`
-//! counts them since it started. `kind` is `None` except for consensus messages.
+//! Each node groups refusals and failures by key, message kind and reason into `RejectionStats`.
+//! There, `in_a_row` counts the requests since the node last returned a signature for that key and
+//! kind, while `last.count` counts them since it started. `kind` is `None` except for consensus
+//! messages.
 
 use tezos::Kind;
 

@@ -1,8 +1,7 @@
 //! Diagnoses configuration that is missing, broken or inconsistent between nodes.
 //!
-//! Each node reports its *faults*, which are errors from its own components, and a fingerprint of
-//! every setting that must match across the cluster. The fingerprint is empty if the setting is
-//! unset.
+//! Each node reports its [faults](Fault), and a fingerprint of every setting that must match across
+//! the cluster. The fingerprint is empty if the setting is unset.
 
 use std::collections::BTreeMap;
 

@@ -20,6 +20,9 @@ const HOLDERS_MAX: usize = 16;
 
 /// The public parameters of one split of a key, used to verify and combine partial signatures.
 ///
+/// A key can be divided many times. Each resulting set of shares is a *split*, and supersedes the
+/// earlier ones.
+///
 /// **Invariant:** no holder has ID 0, because that share would be the full key. The threshold is at
 /// least 2 and a majority of the holders.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -1,7 +1,7 @@
 //! `quorate key split`: splits tz4 keys into one share per node. It works offline, without a node.
 //!
-//! The *full key* (`whole_key` in options and JSON) is the unsplit secret. In the *flat* layout,
-//! each share is a file directly in `--out`. Otherwise, each node has its own directory there.
+//! In the *flat* layout, each share is a file directly in `--out`. Otherwise, each node has its own
+//! directory there.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,5 @@
 //! Finds the bakers and signers on this machine, and reads their settings as Octez does.
 //!
-//! A program's *wallet* is its Octez base directory.
-//!
 //! Octez's packages, octez-manager and TezBake all name their executables and units differently, so
 //! we identify a program by its command line.
 

@@ -2,7 +2,7 @@
 //!
 //! An `OldSigner` is an address to probe, and is *named* if the operator passed it with
 //! `--old-signer`. A `Program` is a baker or signer among this machine's processes and systemd
-//! units, and its *wallet* is its Octez base directory.
+//! units.
 //!
 //! **Invariant:** every command finds signers through [`search`], and only weighs the results
 //! differently.
@@ -30,7 +30,7 @@ use crate::ui::Progress;
 pub(crate) enum DetectedSigner<'a> {
     /// It responds with the key at this address.
     ServesKey(OldSigner, PublicKeyHash, Option<&'a Program>),
-    /// It has the key in its wallet, and is running or will start again.
+    /// It has the key in its [wallet](Wallet), and is running or will start again.
     HasKeyInWallet(&'a Program, PublicKeyHash),
     /// It is running or will start again, and its keys can't be read.
     KeysUnreadable(&'a Program),

@@ -1,14 +1,12 @@
 //! Works out whom the cluster's recent signatures were for, as evidence that a baker uses it.
 //!
-//! The evidence narrows from the host (its IP address) to a wallet (the *authorized key* with which
-//! it authenticates requests) to one running baker (an *instance*). Only `Signatures::ForThisHost`
-//! counts as proof. The other classes explain why there is none. A signature is *recent* for
-//! `AGE_S_MAX`, which is ten minutes.
+//! The evidence narrows from the host (its IP address) to a wallet (its
+//! [authorized key](rules::state::Policy::authorized_keys)) to one baker [instance](BakerInstance).
+//! Only `Signatures::ForThisHost` counts as proof. The other classes explain why there is none. A
+//! signature is *recent* for `AGE_S_MAX`, which is ten minutes.
 //!
-//! A `WalletClient` is an Octez base directory together with its bakers. Its *needed keys* are its
-//! delegates' active and pending keys that the cluster holds. A `RosterKey` is a node's description
-//! of an enabled key: `attested` lists its recent levels, newest first, and `attested_s` is the age
-//! of its last attestation, whoever requested it.
+//! A `RosterKey` is a node's description of an enabled key: `attested` lists its recent levels,
+//! newest first, and `attested_s` is the age of its last attestation, whoever requested it.
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;

@@ -1,7 +1,4 @@
 //! Checks that a wallet can authenticate its requests, if the cluster requires that.
-//!
-//! An *authorized key* is a separate key in the baker's wallet, with which Octez signs its
-//! requests. Each of the cluster's keys lists the authorized keys that it accepts.
 
 use node::facts::RosterKey;
 use status::phrasing::join_with_and;
@@ -16,7 +13,8 @@ use crate::local::http::get;
 use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Wallet};
 
 /// For a threshold key (`RosterKey::shared`), there's no command to paste. Editing its policy alone
-/// would revoke the old authorized key before the nodes trust the new one, so nobody could sign.
+/// would revoke the old [authorized key](rules::state::Policy::authorized_keys) before the nodes
+/// trust the new one, so nobody could sign.
 fn threshold_key_advice() -> String {
     format!(
         "A threshold key must have only one baker, so stop any other baker permanently. Then \

@@ -1,13 +1,7 @@
 //! Checks a baker host by sending requests through its load balancer, as Octez does. Nothing is
 //! signed.
 //!
-//! A *connection* is what `quorate connect` has stored for one cluster. Its *frontend* is where its
-//! load balancer listens. A *roster* is a node's unauthenticated description of its cluster's nodes
-//! and keys.
-//!
-//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. Its
-//! *needed keys* are its delegates' active and pending keys that the cluster holds. It is *in use*
-//! if one of its bakers is running or starts at boot, and *idle* otherwise.
+//! A wallet is *in use* if one of its bakers is running or starts at boot, and *idle* otherwise.
 
 use std::path::Path;
 
@@ -135,8 +129,8 @@ fn parse_signer_url(typed: &str) -> Result<(String, Option<PublicKeyHash>)> {
     Ok((url, key))
 }
 
-/// Checks a connection, from its load balancer to its bakers. `named_wallet` is the wallet that
-/// `connect` was just given.
+/// Checks a [connection](Connection), from its load balancer to its bakers. `named_wallet` is the
+/// wallet that `connect` was just given.
 pub(crate) async fn check(
     report: &mut Report,
     machine: &Machine,

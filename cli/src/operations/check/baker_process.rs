@@ -1,8 +1,9 @@
 //! Checks that a wallet's baker is running, starts at boot, and keeps up with a redundant baker.
 //!
-//! The cluster tells bakers apart by the *authorized key* that authenticates their requests.
-//! `RosterKey::bakers` has the last level signed for each of them. Threshold keys (`shared`) are
-//! left out of the comparison, because they must have only one baker.
+//! The cluster tells bakers apart by their
+//! [authorized keys](rules::state::Policy::authorized_keys). `RosterKey::bakers` has the last level
+//! signed for each of them. Threshold keys (`shared`) are left out of the comparison, because they
+//! must have only one baker.
 //!
 //! A service's `unit` contains the baker, and its `control_unit` is what the operator starts
 //! and enables. They differ in Octez's packages, which wrap the former in the latter.

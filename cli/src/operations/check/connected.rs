@@ -12,10 +12,7 @@
 //! 3. `explain` turns the verdict into a finding. Doubtful evidence gets `Severity::Nothing`, which
 //!    shows a hint without failing the check.
 //!
-//! A *baker* is an Octez process or its stopped service. An *instance* is a running one, whose keys
-//! are *stale* if its wallet has changed since it started. A `WalletClient` is a wallet (an Octez
-//! base directory) together with its bakers, running ones first. Its *needed keys* are its
-//! delegates' active and pending keys that the cluster holds. A `RosterKey` is an enabled key.
+//! A *baker* is an Octez process or its stopped service.
 
 use std::time::Duration;
 

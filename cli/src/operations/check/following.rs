@@ -1,9 +1,9 @@
 //! Checks that a load balancer has the cluster's current nodes, and will keep up with them.
 //!
-//! The *follower* (`quorate connect --follow`) updates the load balancer when the nodes change. It
-//! accepts a node list only from a majority of the *trusted nodes*, which are those in this host's
-//! record of the cluster. A *roster*, in contrast, is a single node's unauthenticated description
-//! of the cluster. A node's `signer` is the address of its signer API.
+//! The [follower](crate::baker_host::connection) updates the load balancer when the nodes change.
+//! It accepts a node list only from a majority of the trusted nodes, which are those in this host's
+//! record of the cluster. A [roster](Roster), in contrast, is unauthenticated. A node's `signer` is
+//! the address of its signer API.
 
 use nix::unistd::Uid;
 use node::facts::{Roster, RosterNode};

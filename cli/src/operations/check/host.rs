@@ -1,7 +1,4 @@
 //! Finds out whether this host runs a node, is a baker host, or both.
-//!
-//! A *connection* is what `quorate connect` has stored for one cluster. Its *slot* names its files:
-//! a record of the cluster, and an HAProxy configuration.
 
 use status::Severity;
 
@@ -16,7 +13,7 @@ pub(crate) struct Host {
     /// reported.
     pub(crate) expects_node: bool,
     pub(crate) connections: Vec<Connection>,
-    /// One finding for each connection whose files can't be read.
+    /// One finding for each [connection](Connection) whose files can't be read.
     pub(crate) unreadable: Vec<Finding>,
     /// The errors for configurations that version 0.7.0 wrote and the operator has since changed
     /// beyond what we understand.

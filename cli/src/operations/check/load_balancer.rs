@@ -1,7 +1,4 @@
 //! Checks that a load balancer is running and can reach every node.
-//!
-//! A *connection* is what `quorate connect` has stored for one cluster. A *roster* is a node's
-//! unauthenticated description of its cluster's nodes and keys.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Checks that a baker is configured with every key that its delegates use, or soon will.
 //!
-//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers, which are Octez
-//! processes or stopped services. Its *needed keys* are its delegates' active and pending keys that
-//! the cluster holds. They come from the chain, so the list is also empty if that lookup failed.
+//! A wallet's [needed keys](crate::baker_host::needed_keys) come from the chain, so the list is
+//! also empty if that lookup failed.
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;

@@ -1,8 +1,7 @@
 //! Checks for bakers besides the intended one: duplicates, and those that we can't inspect.
 //!
-//! An *instance* is one running baker. Two are duplicates if they request the same attesting key
-//! with the same credentials, and could be on the same chain. A baker's keys are *stale* if its
-//! wallet has changed since it started.
+//! Two baker [instances](BakerInstance) are duplicates if they request the same attesting key with
+//! the same credentials, and could be on the same chain.
 
 use status::phrasing::join_with_and;
 use status::{Severity, manual};

@@ -1,8 +1,7 @@
 //! Checks that the baker host can connect to each node, and suggests firewall rules if it can't.
 //!
 //! The load balancer needs two ports on each node: the signer API (`signer`), and `ops_port` for
-//! health checks. A *roster* is a node's unauthenticated description of its cluster's nodes and
-//! keys.
+//! health checks.
 
 use std::collections::BTreeSet;
 

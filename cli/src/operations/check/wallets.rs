@@ -1,8 +1,7 @@
 //! Checks that no wallet or signer on this host can use the cluster's keys without Quorate.
 //!
-//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. An *alias* is
-//! one of its named keys. The `Frontend` is where the load balancer listens. It *serves* an alias
-//! whose signer URL points there.
+//! The `Frontend` is where the load balancer listens. It *serves* an alias whose signer URL points
+//! there.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! `quorate connect --request-key`: creates the key with which a baker authenticates its requests.
 //!
-//! A `WalletClient` builds octez-client commands for one wallet (an Octez base directory). It has
-//! an `unrunnable_reason` if this host can't run them, as when the baker is in a container.
+//! A [`WalletClient`] has an `unrunnable_reason` if this host can't run its commands, as when the
+//! baker is in a container.
 
 use std::path::Path;
 use std::time::Duration;

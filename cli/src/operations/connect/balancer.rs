@@ -1,9 +1,4 @@
 //! Finds or creates the load balancer for a cluster, and starts it.
-//!
-//! A *connection* is what this host stores for one cluster: a record of its nodes, keys and
-//! wallets, and an HAProxy configuration. Its *slot* names those files, and its *frontend* is where
-//! HAProxy listens. The *follower* (`quorate connect --follow`) keeps them up to date. A *roster*
-//! is a node's unauthenticated description of its cluster's nodes and keys.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -32,7 +27,7 @@ const DEFAULT_PORT_COUNT: usize = 20;
 /// Binding this port lets the kernel choose a free one.
 const ANY_PORT: u16 = 0;
 
-/// Returns the connection as it should be for this cluster. Nothing is written yet.
+/// Returns the [connection](Connection) as it should be for this cluster. Nothing is written yet.
 pub(super) async fn select(
     machine: &Machine,
     inventory: &HostInventory,
@@ -113,7 +108,8 @@ async fn is_contested(old: &Connection, new: &ClusterProfile) -> bool {
         && nodes::majority_list(&old.record).await.is_some()
 }
 
-/// Saves the connection, and starts its load balancer and the follower.
+/// Saves the connection, and starts its load balancer and the
+/// [follower](crate::baker_host::connection).
 pub(super) async fn start(
     machine: &Machine,
     connection: &mut Connection,

@@ -1,8 +1,8 @@
 //! Works out the commands that connect one wallet, and whether we can safely run them ourselves.
 //!
 //! Connecting a wallet means importing each of its `Target`'s keys as a remote key at the load
-//! balancer's address (the `Frontend`). The wallet may also need an *authorized key*, with which
-//! its baker authenticates requests.
+//! balancer's address (the `Frontend`). The wallet may also need an
+//! [authorized key](rules::state::Policy::authorized_keys).
 
 use status::Severity;
 use status::phrasing::capitalize;

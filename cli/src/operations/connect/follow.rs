@@ -1,10 +1,8 @@
 //! `quorate connect --follow`: keeps the load balancers of this host up to date with their
 //! clusters.
 //!
-//! Each cluster has a *connection*: a record of the nodes that we trust, and an HAProxy
-//! configuration. Its *slot* names those files. In each round, we ask the trusted nodes for their
-//! signed node lists, and adopt the list that a majority of them vouch for. In between, we time the
-//! nodes, and move a slow one to the back.
+//! In each round, we ask the trusted nodes for their signed node lists, and adopt the list that a
+//! majority of them vouch for. In between, we time the nodes, and move a slow one to the back.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -182,7 +180,8 @@ impl Follower<'_> {
         Ok(outcome)
     }
 
-    /// Saves a changed connection, and reloads HAProxy if it doesn't have the current servers.
+    /// Saves a changed [connection](Connection), and reloads HAProxy if it doesn't have the current
+    /// servers.
     fn apply(&self, before: &Connection, after: &Connection) -> Result<()> {
         // We didn't hold the lock while waiting for the nodes, so `connect` may have run since.
         let lock = WriteLock::acquire(self.machine)?;

@@ -1,9 +1,6 @@
 //! Sets up the baker host's load balancer, and points its wallets at it.
 //!
-//! A *connection* is what this host stores for one cluster: a record of its nodes, keys and
-//! wallets, and an HAProxy configuration. A *roster* is a node's unauthenticated description of its
-//! cluster's nodes and keys. The *inventory* lists this host's connections, bakers and signers. A
-//! `WalletClient` is a wallet (an Octez base directory) together with its bakers.
+//! The *inventory* lists this host's [connections](Connection), bakers and signers.
 //!
 //! **Invariant:** a wallet changes only after the operator's confirmation, and is backed up before
 //! any entry is replaced. Entries are found by their key, never by guessing an alias.

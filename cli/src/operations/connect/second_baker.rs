@@ -3,10 +3,8 @@
 //! The cluster tells redundant bakers apart by their authorized keys, so each needs its own. The
 //! usual mistake is to copy the first baker's wallet.
 //!
-//! A *roster* is a node's unauthenticated description of its cluster's nodes and keys. For each
-//! key, `bakers` has the last level signed for each authorized key, and `attested` lists recent
-//! levels, newest first. A `WalletClient` is a wallet (an Octez base directory) together with its
-//! bakers.
+//! For each key in the [roster](Roster), `bakers` has the last level signed for each authorized
+//! key, and `attested` lists recent levels, newest first.
 //!
 //! Here, `key` is always a baking key. A wallet's *credentials* are its authorized keys or, if
 //! authentication is off, nothing at all, in which case all wallets look alike to the cluster.

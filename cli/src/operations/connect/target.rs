@@ -1,8 +1,4 @@
 //! Decides which wallets should request which of the cluster's keys.
-//!
-//! A `WalletClient` is a wallet (an Octez base directory) together with its bakers. It *needs* the
-//! active and pending keys of its delegates. The *roster* is a node's description of the cluster,
-//! including its enabled keys.
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};

@@ -1,7 +1,6 @@
 //! Watches the replies that nodes send to the baker, and finds a safe moment to start a drill.
 //!
-//! The *roster* is a node's description of its cluster. It lists each key's recently attested
-//! levels, newest first.
+//! The [roster](Roster) lists each key's recently attested levels, newest first.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,8 +1,6 @@
 //! Follows an invitation while the new machines connect and are added to the cluster.
 //!
-//! An invitation's `guests` are the machines that have run the join command. It is *used* once all
-//! of them have done so and the operator has confirmed them, and *finished* once the node has done
-//! its work, with or without errors.
+//! An invitation is *finished* once the node has done its work, with or without errors.
 
 use std::time::Duration;
 

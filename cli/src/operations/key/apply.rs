@@ -1,8 +1,6 @@
 //! Changes the enrolled keys to match a keys file.
 //!
-//! A keys file declares each key's policy, and whether the key is enabled. A key's *first level* is
-//! the lowest level at which it may sign on a chain. The *observation period* is the levels that a
-//! key sits out so that another signer can be detected.
+//! A keys file declares each key's policy, and whether the key is enabled.
 
 use std::path::Path;
 
@@ -106,8 +104,9 @@ pub(super) async fn check_signature_modes(node: &AdminClient, steps: &[Step]) ->
     Ok(())
 }
 
-/// Raises the declared first levels where necessary, so that applying a file neither skips an
-/// observation period nor cuts one short.
+/// Raises the declared [first levels](rules::state::Chains) where necessary, so that applying a
+/// file neither skips an [observation period](rules::change::OBSERVATION_LEVELS) nor cuts one
+/// short.
 async fn adjust_first_levels(
     config: &Config,
     node: &AdminClient,

@@ -3,10 +3,6 @@
 //! Every command names the key's generation, which increases with each change. If someone else
 //! changes the key while our confirmation prompt is open, the cluster therefore refuses our
 //! command.
-//!
-//! The *observation period* is the levels that a key sits out so that another signer can be
-//! detected. The *roster* is the node's description of the cluster, which shows who has been baking
-//! with each key.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -286,7 +282,8 @@ async fn drain(node: &AdminClient, mut change: ChangeOutput) -> Result<ChangeOut
     Ok(change)
 }
 
-/// Ignores errors, because the roster only feeds warnings and version 0.6.0 doesn't serve it.
+/// Ignores errors, because the [roster](Roster) only feeds warnings and version 0.6.0 doesn't serve
+/// it.
 async fn fetch_roster(node: &AdminClient) -> Option<Roster> {
     node.roster().await.ok()
 }

@@ -1,6 +1,4 @@
 //! Deletes full keys from this node, provided that it doesn't need them to sign.
-//!
-//! A *full key* is an ordinary secret key, as opposed to a share of a threshold key.
 
 use std::collections::BTreeSet;
 use std::path::Path;

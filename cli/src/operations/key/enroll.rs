@@ -1,9 +1,6 @@
-//! Enrolls keys, with first levels from the chain or from the previous signer.
+//! Enrolls keys, with [first levels](Chains) from the chain or from the previous signer.
 //!
-//! Enrolling a key commits its signing policy to the cluster, and enables it. A key's *first level*
-//! is the lowest level at which it may sign on a chain. The *observation period* is the levels that
-//! a key sits out so that another signer can be detected. A key's *generation* increases with each
-//! change, so that the cluster can refuse a command that is based on outdated state.
+//! Enrolling a key commits its signing policy to the cluster, and enables it.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Imports a secret key into a key file or an HSM, or this node's shares into key files.
 //!
-//! The input is either a *full key*, which is an ordinary secret key, or shares of threshold keys.
-//! Importing only stores the secret on this node. The cluster signs with it once it is enrolled.
+//! The input is either a full key or shares of threshold keys. Importing only stores the secret on
+//! this node. The cluster signs with it once it is enrolled.
 
 use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, TokenSource};

@@ -1,8 +1,7 @@
 //! Stores a secret key on this node's disk, encrypted by the node's HSM.
 //!
-//! This is called *sealing*. The *sealing key* never leaves the HSM (the *token*), but the node
-//! unseals the secret and signs with it in memory. A `Ceremony` is a logged-in connection to the
-//! token.
+//! This is called *sealing*. The sealing key never leaves the HSM, but the node unseals the secret
+//! and signs with it in memory.
 
 use std::path::Path;
 

@@ -3,9 +3,7 @@
 //! The checks here keep a node from collecting enough material to sign alone: another node's share,
 //! a share of a retired split, or the full key.
 //!
-//! A share's *holder* is the node that it was created for, and its `sharing` is the public data of
-//! its split. A split is *retired* once it has been deleted or superseded. `ThresholdKeys` is this
-//! node's local record of each key's splits and authorized keys.
+//! A share's `sharing` is the public data of its split.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,8 @@
-//! Chooses the authorized keys, with which a baker authenticates its requests.
+//! Chooses the [authorized keys](rules::state::Policy::authorized_keys), with which a baker
+//! authenticates its requests.
 //!
 //! Two kinds of key appear here. A *baking key* is one that the cluster signs with. Its policy
-//! lists its *authorized keys*, whose secrets stay in the bakers' wallets. An empty list turns
+//! lists its authorized keys, whose secrets stay in the bakers' wallets. An empty list turns
 //! authentication off.
 //!
 //! Octez fetches a single list of authorized keys for the whole cluster, and signs every request

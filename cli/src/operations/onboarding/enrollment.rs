@@ -1,8 +1,8 @@
 //! Takes a baker's keys over from its old signer, for `quorate setup`, `key add` and `key rotate`.
 //!
-//! Enrolling a key commits its signing policy to the cluster, and lets it sign from a *first level*
-//! above the chain head. Callers store the secrets and choose the authorized keys first, so that
-//! the baker's downtime begins only when the old signer has to stop.
+//! Enrolling a key commits its signing policy to the cluster, and lets it sign from a
+//! [first level](Chains) above the chain head. Callers store the secrets and choose the authorized
+//! keys first, so that the baker's downtime begins only when the old signer has to stop.
 
 use std::collections::BTreeSet;
 use std::slice;

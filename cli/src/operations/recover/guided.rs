@@ -3,8 +3,8 @@
 //! It creates a one-node cluster from a surviving disk or from backups. `setup` then adds the other
 //! nodes as usual.
 //!
-//! `OldCluster` is what those sources say about the lost cluster. They may be outdated, so each key
-//! resumes at a *first level* that is `MARGIN` levels above the highest known one.
+//! Those sources may be outdated, so each key resumes at a [first level](rules::state::Chains) that
+//! is `MARGIN` levels above the highest known one.
 
 use std::path::PathBuf;
 use std::slice;

@@ -1,7 +1,4 @@
 //! The manual disaster recovery, into a new cluster that the operator has already created.
-//!
-//! `OldCluster` is what the backups and surviving disks say about the lost cluster. A key's
-//! *first level* is the lowest level at which it may sign on a chain.
 
 use node::admin::KeyReports;
 use node::config::Config;

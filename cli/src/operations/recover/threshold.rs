@@ -1,11 +1,10 @@
 //! Preserves the guarantees of threshold keys across a recovery: no node holds the full key, and
-//! shares from a retired split stay unusable.
+//! shares from a retired [split](tezos::Sharing) stay unusable.
 //!
-//! A key can be split into shares many times, and only shares of the same *split* can be combined.
+//! A key can be split into shares many times, and only shares of the same split can be combined.
 //! The offline file with the full key counts the splits, and each share carries its split's number
-//! unless it was made without that counter. A split is *retired* once it has been deleted or
-//! superseded by a newer one. The new nodes don't know this history, so it comes from the backups
-//! (`OldCluster`).
+//! unless it was made without that counter. The new nodes don't know this history, so it comes from
+//! the backups (`OldCluster`).
 
 use node::admin::ExportedKey;
 use node::config::Config;

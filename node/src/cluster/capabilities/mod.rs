@@ -3,9 +3,6 @@
 //! Nodes exchange their capabilities in hellos. Comparing them determines the order of candidates
 //! in an election, each key's fault tolerance, and whose hardware signer ("device") is tried next
 //! after a failure.
-//!
-//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
-//! sign of a restored or cloned disk.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +59,8 @@ pub(super) enum Preference {
 }
 
 impl Capabilities {
-    /// Returns the capabilities in a peer's last hello, even if that boot is no longer trusted.
+    /// Returns the capabilities in a peer's last hello, even if that
+    /// [boot](raft_store::hello::Boot) is no longer trusted.
     pub(crate) fn from_peer(peer: &PeerState) -> Option<Self> {
         let hello = peer.hello.as_ref()?;
         Some(Self {

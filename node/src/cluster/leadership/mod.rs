@@ -1,9 +1,9 @@
 //! Transfers leadership. [`policy`] makes the decision; this module collects its inputs and carries
 //! it out.
 //!
-//! A *successor* is a follower that could be elected now, and a *tenure* is one uninterrupted
-//! period as the leader. A *trial* hands leadership to a node that failed or was slow, to test
-//! whether it has recovered. A request's *entry node* is the one that received it from the baker.
+//! A *tenure* is one uninterrupted period as the leader. A *trial* hands leadership to a node that
+//! failed or was slow, to test whether it has recovered. A request's *entry node* is the one that
+//! received it from the baker.
 
 mod backoff;
 mod demand;

@@ -1,8 +1,8 @@
 //! Speaks the fencing protocol of versions up to 0.6.0.
 //!
-//! Those versions have no announcements, only a single message about a *lost cluster*: one that has
-//! been replaced through recovery. This module translates between the two, so that the same rules
-//! apply to every version.
+//! Those versions have no announcements, only a single message about a
+//! [lost cluster](rules::lost_cluster). This module translates between the two, so that the same
+//! rules apply to every version.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

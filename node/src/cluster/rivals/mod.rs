@@ -1,10 +1,10 @@
 //! Detects competing clusters ("rivals") that hold the same key, so that only one keeps signing.
 //!
-//! Nodes of different clusters exchange *announcements*, which include each key's latest signature.
-//! A cluster that sees a newer signature than its own disables the key, and a cluster that hasn't
-//! signed yet defers to the other one. A *lost cluster*, one that this cluster has replaced through
-//! recovery, is *fenced*: ordered to shut down permanently. [`rule`] contains the complete decision
-//! table, and `docs/dev/membership.md` explains the design.
+//! Nodes of different clusters exchange [announcements](Announcement), which include each key's
+//! latest signature. A cluster that sees a newer signature than its own disables the key, and a
+//! cluster that hasn't signed yet defers to the other one. A [lost cluster](rules::lost_cluster) is
+//! *fenced*: ordered to shut down permanently. [`rule`] contains the complete decision table, and
+//! `docs/dev/membership.md` explains the design.
 //!
 //! This file caches the announcements that the node has received. Every node also relays them in
 //! its hellos, so that the leader can evaluate them against its own state before each grant.

@@ -4,9 +4,6 @@
 //! belong to its members, to the nodes of clusters that it has replaced through recovery ("lost
 //! clusters"), and for 30 days to retired nodes. Retired nodes should never come back, but an
 //! operator can be wrong about that, or restore an old disk.
-//!
-//! A *retired* node is one that was removed, fenced or forgotten. A member is *trusted* if its
-//! hellos show no sign of a restored or cloned disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Fences the *lost clusters* that this cluster has replaced through recovery.
+//! Fences the [lost clusters](rules::lost_cluster) that this cluster has replaced through recovery.
 //!
 //! The leader signs a fencing order for each of them, which reaches the old nodes in our
 //! announcements. They shut down and report the highest levels that they may have signed. This

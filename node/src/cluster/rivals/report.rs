@@ -1,8 +1,9 @@
 //! Reports competing clusters to the status page, the chain monitor and the log.
 //!
-//! A node of another cluster sends an *announcement*, with one *claim* for each key and chain that
-//! it uses. [`super::rule`] turns each claim into a [`Verdict`], which says how this cluster
-//! responds. Verdicts are ordered by severity, and a [`Rival`] sorts by its verdict first.
+//! A node of another cluster sends an [announcement](crate::hello::announcement::Announcement),
+//! with one *claim* for each key and chain that it uses. [`super::rule`] turns each claim into a
+//! [`Verdict`], which says how this cluster responds. Verdicts are ordered by severity, and a
+//! [`Rival`] sorts by its verdict first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

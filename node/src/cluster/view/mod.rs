@@ -1,10 +1,8 @@
 //! A snapshot of what this node knows about its cluster, combining Raft's metrics with the peers'
 //! hellos. Forwarding, the leadership policy, health checks and status reports all read from it.
 //!
-//! A *boot* is one run of a node's process. A node *trusts* a peer's boot once its hello shows no
-//! sign of a restored or cloned disk. A peer's *liveness* grades the age of its last hello, from
-//! `Fresh` to `Silent`. `peers` never contains this node, so several methods take a missing entry
-//! to mean this node.
+//! A peer's *liveness* grades the age of its last hello, from `Fresh` to `Silent`. `peers` never
+//! contains this node, so several methods take a missing entry to mean this node.
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -224,9 +222,9 @@ impl View {
 
     /// Returns the fault tolerance: how many more voters can fail without interrupting signing.
     ///
-    /// Signing needs a leader, a quorum of nodes that keep up with the log and that reach and trust
-    /// each other, and a node that can sign with all enabled keys. Returns `None` if fewer than a
-    /// quorum are responding.
+    /// Signing needs a leader, a quorum of nodes that keep up with the log and that reach and
+    /// [trust](crate::peers::peer_table) each other, and a node that can sign with all enabled
+    /// keys. Returns `None` if fewer than a quorum are responding.
     #[must_use]
     pub fn fault_tolerance(&self, own: &Capabilities, times: &Times) -> Option<usize> {
         let quorum = self.quorum_size();
@@ -275,7 +273,8 @@ impl View {
 
     /// Returns the capabilities of each responding voter, using `own` for this node.
     ///
-    /// Fault tolerance is computed from these, so only the hello of a trusted boot counts.
+    /// Fault tolerance is computed from these, so only the hello of a trusted
+    /// [boot](raft_store::hello::Boot) counts.
     pub(crate) fn responding_capabilities(
         &self,
         own: &Capabilities,

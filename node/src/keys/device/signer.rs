@@ -1,9 +1,8 @@
-//! Signs grants and permits with one of a device's keys.
+//! Signs grants and permits with one of a [device](crate::keys::device)'s keys.
 //!
-//! A *device* is an upstream signer together with whatever holds its keys. It handles one request
-//! at a time, and may refuse a message that it has already signed, so the latest consensus
-//! signatures are cached. Failing to sign a grant marks the key as *failed*, which lets another
-//! node's device take over.
+//! A device handles one request at a time, and may refuse a message that it has already signed, so
+//! the latest consensus signatures are cached. Failing to sign a grant marks the key as *failed*,
+//! which lets another node's device take over.
 
 use std::sync::Arc;
 

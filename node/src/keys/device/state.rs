@@ -1,8 +1,9 @@
-//! Tracks the health of a device and its keys, and schedules their health checks.
+//! Tracks the health of a [device](crate::keys::device) and its keys, and schedules their health
+//! checks.
 //!
-//! A *device* is an upstream signer together with whatever holds its keys. Three things can go
-//! wrong: an *outage* makes the whole device unreachable, a key can fail its *health check*, which
-//! involves no consensus message, and a key has a *failure* if it didn't sign a consensus message.
+//! Three things can go wrong: an *outage* makes the whole device unreachable, a key can fail its
+//! *health check*, which involves no consensus message, and a key has a *failure* if it didn't sign
+//! a consensus message.
 //!
 //! The three are separate because they have different effects and end in different ways:
 //!

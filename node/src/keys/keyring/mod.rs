@@ -3,12 +3,11 @@
 //! A node holds either a *full key*, which has a [`Signer`], or a [`Share`] of a threshold key. It
 //! can hold both while a key is being converted.
 //!
-//! Besides key files, keys can be in a *token* (an HSM that is accessed through PKCS#11), in
-//! *sealed* files that a token decrypts, or in a *device* behind an upstream signer.
+//! Besides key files, keys can be in a [token](hsm), in sealed files that a token decrypts, or in a
+//! [device](crate::keys::device) behind an upstream signer.
 //!
-//! An *authorized key* is one with which a baker authenticates its requests. The *trust state*
-//! records which of those can use this node's shares, and which splits are retired. It is local, so
-//! that a compromised leader can't grant that trust.
+//! The [trust state](crate::keys::threshold_keys) is local, so that a compromised leader can't
+//! grant trust.
 //!
 //! A node sets its keyring up in four steps:
 //!
@@ -116,7 +115,8 @@ impl Keyring {
         keyring
     }
 
-    /// Sets the authorized keys that shares trust by default, like the `bakers` setting.
+    /// Sets the [authorized keys](rules::state::Policy::authorized_keys) that shares trust by
+    /// default, like the `bakers` setting.
     #[must_use]
     pub fn with_default_authorized_keys(mut self, keys: Vec<PublicKey>) -> Self {
         self.trust.set_default_authorized_keys(keys);

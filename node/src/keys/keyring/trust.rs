@@ -1,9 +1,7 @@
-//! The running node's copy of its trust state for threshold keys.
+//! The running node's copy of its [trust state](crate::keys::threshold_keys) for threshold keys.
 //!
-//! For each key, the *trust state* records which splits are retired, and which *authorized keys*
-//! (the keys that bakers authenticate with) can request a partial signature. Every partial
-//! signature consults this state, so it is cached in memory and written through to disk.
-//! [`ThresholdKeys`] defines the file and the rules for changing it.
+//! Every partial signature consults the trust state, so it is cached in memory and written through
+//! to disk. [`ThresholdKeys`] defines the file and the rules for changing it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -75,7 +73,8 @@ impl TrustStore {
         self.records.read().by_key.contains_key(key)
     }
 
-    /// Returns the authorized keys that are trusted to request partial signatures for `key`.
+    /// Returns the [authorized keys](rules::state::Policy::authorized_keys) that are trusted to
+    /// request partial signatures for `key`.
     pub(super) fn authorized_keys(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
         self.records
             .read()

@@ -2,9 +2,6 @@
 //!
 //! Requests are handled concurrently within the connection's own task, so closing the connection
 //! cancels their handlers.
-//!
-//! An *unpinned* peer is one whose key hasn't been checked against the membership, and a *boot*
-//! identifies one run of the sender's process.
 
 use std::io;
 

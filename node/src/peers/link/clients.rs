@@ -1,7 +1,6 @@
 //! Calls peers at their current addresses, and discards responses from untrusted processes.
 //!
-//! A *boot* is one run of a node's process. The peer table *trusts* at most one boot of each peer,
-//! once its status message has shown no sign of a restored or cloned disk.
+//! The peer table [trusts](crate::peers::peer_table) at most one [boot](Boot) of each peer.
 
 use std::sync::Arc;
 use std::time::Duration;

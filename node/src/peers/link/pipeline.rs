@@ -2,8 +2,7 @@
 //!
 //! Openraft supplies a stream of `AppendEntries` requests, and expects a stream of responses. In
 //! between, this module merges requests that carry no entries, and keeps several requests in flight
-//! on high-latency links. A *conflict* is the response of a peer that lacks the entry preceding a
-//! request.
+//! on high-latency links.
 //!
 //! **Invariant:** every acknowledgment that openraft receives is the peer's own response to a
 //! message that was sent after openraft requested it. Nothing here can therefore commit an entry or

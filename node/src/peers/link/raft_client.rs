@@ -2,7 +2,7 @@
 //!
 //! A peer is known to have stored the entries that it has acknowledged to this leader, and those
 //! that it shared with us when it voted for us. If it later lacks one, its machine must have been
-//! restored, so we permanently distrust its *boot*: the current run of its process.
+//! restored, so we permanently distrust its [boot](raft_store::hello::Boot).
 
 use std::error::Error;
 use std::io;

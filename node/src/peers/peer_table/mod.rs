@@ -4,11 +4,10 @@
 //! breaks that assumption, yet it is internally consistent and has a valid node key, so only the
 //! node's peers can notice.
 //!
-//! Every message therefore identifies its sender's *boot*: one run of the process, with a counter
-//! and a random nonce. A boot becomes trusted when its status message (*hello*) is consistent with
-//! everything that this node has seen of that peer. Both requests and responses are checked, so no
-//! vote or acknowledgment from another boot can count. One exchange of hellos establishes trust in
-//! both directions.
+//! Every message therefore identifies its sender's [boot](Boot). A boot becomes *trusted* when its
+//! [hello](Hello) is consistent with everything that this node has seen of that peer. Both requests
+//! and responses are checked, so no vote or acknowledgment from another boot can count. One
+//! exchange of hellos establishes trust in both directions.
 //!
 //! **Invariant:** at most one boot of a peer is trusted at a time, and never one with a lower boot
 //! counter than an earlier one.

@@ -1,9 +1,7 @@
 //! One peer's entry in the peer table, and the checks for clones and lost entries that use it.
 //!
-//! A *hello* is a peer status message, and a *boot* identifies one run of the peer's process, with
-//! a counter that increases at every start. A *clone* runs from a copy of the peer's data
-//! directory. The peer's *persistent record*, which is kept outside this entry, contains the
-//! highest values that it has reported.
+//! A *clone* runs from a copy of the peer's data directory. The persistent peer record is kept
+//! outside this entry.
 //!
 //! Trust has two directions. `trusted`, `untrusted` and `restored` are our verdicts on the peer's
 //! boots, and `reported_trust` is its verdict on us. `trusted` and `untrusted` can both be set, as
@@ -30,7 +28,7 @@ use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::transport::CallError;
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
-/// How long after a process exits its last hello may still arrive.
+/// How long after a process exits its last [hello](Hello) may still arrive.
 const LATE_HELLO_WINDOW: Duration = Duration::from_millis(100);
 
 /// The number of hello exchanges from which the round-trip time is estimated.
@@ -39,7 +37,7 @@ const RTT_SAMPLES: usize = 5;
 /// What this node has learned about one peer since it started.
 #[derive(Clone, Debug, Default)]
 pub struct PeerState {
-    /// The last accepted hello. Its boot may have been distrusted since, which
+    /// The last accepted hello. Its [boot](Boot) may have been distrusted since, which
     /// [`Self::trusted_hello`] takes into account.
     pub hello: Option<Hello>,
     /// The extensions of `hello`.

@@ -6,8 +6,7 @@
 //! from another holder of the secret key.
 //!
 //! The signer that this cluster replaced held the key legitimately, so only recent messages count.
-//! They are judged against the chain's head and the key's *first level*, the lowest that this
-//! cluster can sign.
+//! They are judged against the chain's head and the key's [first level](rules::state::Chains).
 
 use rules::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;

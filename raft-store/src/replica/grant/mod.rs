@@ -4,10 +4,6 @@
 //! [`Grant`] (may be signed), [`Signed`] (has a valid signature) and [`Released`] (may leave the
 //! node). A message without a high watermark goes directly from [`Permit`] to [`Released`].
 //!
-//! A `Ticket` counts its request as in progress until it is dropped, so that a command such as
-//! disabling a key can wait for the request. Each type passes the ticket on to the next. A *mutant*
-//! is a deliberate bug that the simulator must detect. None is active in production.
-//!
 //! A `Grant` is single-use, but that isn't what prevents double signing: a retry can obtain another
 //! grant, even on another node. The replicated high watermark ensures that all grants for one level
 //! and round are for the same message. An HSM can still sign that message in different ways, which

@@ -1,9 +1,5 @@
 //! Permission to produce a partial signature with this node's share of a threshold key.
 //!
-//! A `Ticket` counts its request as in progress until it is dropped, so that a command such as
-//! disabling a key can wait for the request. A *mutant* is a deliberate bug that the simulator must
-//! detect. None is active in production.
-//!
 //! Every shareholder, including the leader, takes two steps that guard against different things:
 //!
 //! 1. `authenticate_request` proves that the baker asked for these bytes, so that a compromised

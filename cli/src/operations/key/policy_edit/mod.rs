@@ -1,9 +1,8 @@
 //! Turns additions to and removals from a policy's lists into the complete lists that the cluster
 //! stores.
 //!
-//! A key's *generation* is a counter that increases with each change to the key.
-//!
-//! **Invariant:** lists that were derived from one generation of a key are proposed only for that
+//! **Invariant:** lists that were derived from one
+//! [generation](rules::state::EnrolledKey::generation) of a key are proposed only for that
 //! generation. A concurrent edit therefore makes the command fail instead of being overwritten.
 
 use std::collections::BTreeSet;

@@ -20,8 +20,6 @@
 //!
 //! The unnumbered rows keep this cluster's own nodes from counting as rivals.
 //!
-//! *Closing* a level raises the watermarks past all of its rounds.
-//!
 //! The evidence limits the response, because anyone who can reach the peer port can send an
 //! announcement. A signature by the baking key can only come from one of its holders, so it counts
 //! even if the sender has no quorum. A node key, which TLS authenticates, identifies the sender as
