@@ -16,7 +16,59 @@ coded_enum! {
     }
 }
 
+/// The leading characters of a curve's Base58Check encodings.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct TextPrefixes {
+    /// The prefix of a public key hash.
+    pub hash: &'static str,
+    /// The prefix of a public key.
+    pub public_key: &'static str,
+    /// The prefix of an unencrypted secret key.
+    pub secret_key: &'static str,
+    /// The prefix of an encrypted secret key.
+    pub encrypted_key: &'static str,
+}
+
+impl TextPrefixes {
+    /// Returns the prefixes of every curve. Code that recognizes keys in text, such as the
+    /// redaction of secrets, must use this so that it can't miss a new curve.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Curve::ALL.iter().map(|curve| curve.text_prefixes())
+    }
+}
+
 impl Curve {
+    /// Returns the leading characters of this curve's keys and hashes.
+    pub const fn text_prefixes(self) -> TextPrefixes {
+        match self {
+            Self::Ed25519 => TextPrefixes {
+                hash: "tz1",
+                public_key: "edpk",
+                secret_key: "edsk",
+                encrypted_key: "edesk",
+            },
+            Self::Secp256k1 => TextPrefixes {
+                hash: "tz2",
+                public_key: "sppk",
+                secret_key: "spsk",
+                encrypted_key: "spesk",
+            },
+            Self::P256 => TextPrefixes {
+                hash: "tz3",
+                public_key: "p2pk",
+                secret_key: "p2sk",
+                encrypted_key: "p2esk",
+            },
+            Self::Bls12_381 => TextPrefixes {
+                hash: "tz4",
+                public_key: "BLpk",
+                secret_key: "BLsk",
+                encrypted_key: "BLesk",
+            },
+        }
+    }
+
     /// Returns the size of a public key in bytes.
     pub const fn public_key_len(self) -> usize {
         match self {

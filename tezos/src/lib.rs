@@ -24,7 +24,7 @@ mod signature;
 pub mod user_input;
 
 pub use chain::ChainId;
-pub use curve::Curve;
+pub use curve::{Curve, TextPrefixes};
 pub use error::ParseError;
 pub use hash::Digest;
 pub use key::{

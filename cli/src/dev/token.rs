@@ -98,12 +98,7 @@ async fn initialize_token(node: &NodeProcess, tokens_dir: &Path) -> Result<Cerem
     let token = config
         .keystores
         .iter()
-        .find_map(|keystore| match keystore {
-            KeystoreConfig::Pkcs11(token) => Some(token),
-            KeystoreConfig::File { .. }
-            | KeystoreConfig::Sealed { .. }
-            | KeystoreConfig::Signer(_) => None,
-        })
+        .find_map(KeystoreConfig::signing_token)
         .ok_or_else(|| ExitError::failed("node.toml has no PKCS#11 keystore"))?;
     // `token_config` needs the keystores only to hide the environment variables that hold their
     // secrets, and ours are in files.

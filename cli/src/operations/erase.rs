@@ -271,13 +271,15 @@ fn erase_settings(machine: &Machine, config: &Config, erased_files: &[PathBuf]) 
             None => {}
         }
 
-        if let Some(device) = keystore.device() {
-            report_kept(&format!(
+        match keystore {
+            KeystoreConfig::File { .. } => {}
+            KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. } => {
+                report_kept("the keys in your HSM or TPM. Use the vendor's tools to delete them.");
+            }
+            KeystoreConfig::Signer(device) => report_kept(&format!(
                 "the keys of the signer at {}. Stop it, and unplug its device.",
                 device.address
-            ));
-        } else if !matches!(keystore, KeystoreConfig::File { .. }) {
-            report_kept("the keys in your HSM or TPM. Use the vendor's tools to delete them.");
+            )),
         }
     }
 

@@ -10,11 +10,9 @@ use node::exit::ExitError;
 use node::input::{self, CONFIG_BYTES_MAX};
 use serde::Deserialize;
 use tezos::user_input::is_hidden;
-use tezos::{PublicKey, PublicKeyHash};
+use tezos::{PublicKey, PublicKeyHash, TextPrefixes};
 
 use crate::Result;
-
-pub(crate) const PUBLIC_KEY_PREFIXES: [&str; 4] = ["edpk", "sppk", "p2pk", "BLpk"];
 
 /// Identifies a key by its public key or, if the node already knows the key, by its hash.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -155,9 +153,7 @@ fn looks_like_key(word: &str) -> bool {
 }
 
 fn has_public_key_prefix(word: &str) -> bool {
-    PUBLIC_KEY_PREFIXES
-        .iter()
-        .any(|prefix| word.starts_with(prefix))
+    TextPrefixes::all().any(|prefixes| word.starts_with(prefixes.public_key))
 }
 
 fn is_valid_key(word: &str) -> bool {

@@ -3,6 +3,7 @@
 //! Users sometimes paste a key into the wrong place or pass the wrong file, and parsers tend to
 //! echo the input that they reject.
 
+use tezos::TextPrefixes;
 use tezos::user_input::is_hidden;
 
 /// Shorter words aren't treated as keys, so that a host name such as `spsk.example` is allowed.
@@ -15,10 +16,9 @@ const KEY_PLACEHOLDER: &str = "(a secret key)";
 
 /// Returns whether `word` has the prefix of a plain or encrypted secret key.
 pub fn starts_secret_key(word: &str) -> bool {
-    ["ed", "sp", "p2", "BL"]
-        .into_iter()
-        .find_map(|curve| word.strip_prefix(curve))
-        .is_some_and(|rest| rest.starts_with("sk") || rest.starts_with("esk"))
+    TextPrefixes::all().any(|prefixes| {
+        word.starts_with(prefixes.secret_key) || word.starts_with(prefixes.encrypted_key)
+    })
 }
 
 /// Rejects a value that contains a secret key. If it were used as a host name, for example, the key

@@ -129,3 +129,19 @@ fn a_secret_key_with_an_invisible_character_is_fully_redacted_r32() {
     }
     check_not_secret("http://spsk.example:8732").unwrap();
 }
+
+#[test]
+fn the_secret_keys_of_every_curve_are_redacted() {
+    for curve in tezos::Curve::ALL {
+        let key = tezos::SecretKey::generate(*curve).unwrap();
+        let encrypted = key.encrypt(b"password").unwrap().to_string();
+
+        for secret in [key.reveal().as_str(), &encrypted] {
+            let secret = secret.rsplit(':').next().unwrap();
+            assert_eq!(without_secrets(secret), "(a secret key)", "{curve}");
+        }
+
+        let public = key.public_key().to_string();
+        assert_eq!(without_secrets(&public), public);
+    }
+}

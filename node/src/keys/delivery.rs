@@ -243,25 +243,14 @@ fn file_keystores(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSour
     config
         .keystores
         .iter()
-        .filter_map(|keystore| match keystore {
-            KeystoreConfig::File { dir, password } => Some((dir.as_path(), password)),
-            KeystoreConfig::Pkcs11(_)
-            | KeystoreConfig::Sealed { .. }
-            | KeystoreConfig::Signer(_) => None,
-        })
+        .filter_map(KeystoreConfig::key_files)
 }
 
-/// Returns the tokens that hold signing keys, as opposed to those that only unseal files.
 pub fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
     config
         .keystores
         .iter()
-        .filter_map(|keystore| match keystore {
-            KeystoreConfig::Pkcs11(token) => Some(token),
-            KeystoreConfig::File { .. }
-            | KeystoreConfig::Sealed { .. }
-            | KeystoreConfig::Signer(_) => None,
-        })
+        .filter_map(KeystoreConfig::signing_token)
 }
 
 async fn open_token(config: &Config, source: &TokenSource) -> Result<Ceremony> {

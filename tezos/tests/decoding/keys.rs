@@ -255,3 +255,40 @@ fn a_hash_of_an_unknown_curve_is_refused() {
         "public key hash does not start with tz1, tz2, tz3 or tz4"
     );
 }
+
+/// Parsing each value again also shows that it fits the length limit of the Base58 decoder.
+#[test]
+fn every_curve_has_the_prefixes_that_errors_list() {
+    fn assert_prefix<T>(text: &str, prefix: &str, parse: impl Fn(&str) -> Result<T, ParseError>) {
+        assert!(
+            text.rsplit(':').next().unwrap().starts_with(prefix),
+            "{prefix}"
+        );
+        assert!(parse(text).is_ok(), "{prefix}");
+
+        let error = parse("NetXdQprcVkpaWU").err().unwrap().to_string();
+        assert!(error.contains(prefix), "{error}");
+    }
+
+    for curve in Curve::ALL {
+        let prefixes = curve.text_prefixes();
+        let secret = SecretKey::generate(*curve).unwrap();
+        let encrypted = secret.encrypt(b"password").unwrap().to_string();
+        let public = secret.public_key().to_string();
+        let hash = secret.public_key().hash().to_string();
+
+        assert_prefix(&secret.reveal(), prefixes.secret_key, SecretKey::parse);
+        assert_prefix(
+            &encrypted,
+            prefixes.encrypted_key,
+            str::parse::<EncryptedSecretKey>,
+        );
+        assert_prefix(&public, prefixes.public_key, str::parse::<PublicKey>);
+        assert_prefix(&hash, prefixes.hash, str::parse::<PublicKeyHash>);
+
+        let unknown_tag = PublicKeyHash::from_bytes(&[u8::MAX; 21])
+            .unwrap_err()
+            .to_string();
+        assert!(Some(curve) != Curve::ALL.last() || unknown_tag.contains(prefixes.hash));
+    }
+}

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use node::admin::KeyReports;
-use node::config::{Config, KeystoreConfig, SignerAddress};
+use node::config::{Config, KeyLocation, SignerAddress};
 use node::keys::device::listeners::{Listener, diagnose_exposure};
 use node::keys::secret_files;
 use tezos::PublicKeyHash;
@@ -97,16 +97,22 @@ impl LocalNode {
     /// count as a start, and so help a restored disk to pass for a current one.
     pub(crate) fn stopped(config: &Config) -> Self {
         let mut keys = BTreeSet::new();
-        keys.extend(secret_files(&config.keystores).map(|(key, _path)| key));
-        keys.extend(config.devices().flat_map(|device| &device.keys));
+        let mut has_hidden_keys = false;
+        for keystore in &config.keystores {
+            match keystore.key_location() {
+                KeyLocation::Directory(_) => {
+                    keys.extend(
+                        secret_files(std::slice::from_ref(keystore)).map(|(key, _path)| key),
+                    );
+                }
+                KeyLocation::Listed(listed) => keys.extend(listed),
+                KeyLocation::Hidden => has_hidden_keys = true,
+            }
+        }
 
-        // Keys in an HSM leave no file. Otherwise, the baker's own key may be a manager key that
-        // belongs in another signer.
-        let has_hsm = config
-            .keystores
-            .iter()
-            .any(|keystore| matches!(keystore, KeystoreConfig::Pkcs11(_)));
-        if has_hsm || keys.is_empty() {
+        // If all keys are known, the baker's own may be a manager key that belongs in another
+        // signer.
+        if has_hidden_keys || keys.is_empty() {
             keys.extend(config.baker);
         }
         Self {

@@ -1,6 +1,6 @@
 //! Checks the local node's configuration, files, secrets and service.
 
-use node::config::{Config, KeystoreConfig, PasswordSource};
+use node::config::{Config, PasswordSource};
 use node::keys::{Keyring, credential};
 use status::{Severity, Status};
 
@@ -120,13 +120,13 @@ fn open_secrets(config: &Config, node_opens_files: bool) -> Result<()> {
     user::become_owner(config)?;
 
     for keystore in &config.keystores {
-        match (keystore, keystore.secret()) {
+        match (keystore.key_files(), keystore.secret()) {
             // We can't see the service's environment.
             (_, None | Some(PasswordSource::Variable(_))) => {}
             // The node's answer counts only for a password file. It sees a systemd credential as it
             // was when the service started, which may not be what the next start provides.
-            (KeystoreConfig::File { .. }, Some(PasswordSource::File(_))) if node_opens_files => {}
-            (KeystoreConfig::File { dir, .. }, Some(secret)) if dir.exists() => {
+            (Some(_), Some(PasswordSource::File(_))) if node_opens_files => {}
+            (Some((dir, _)), Some(secret)) if dir.exists() => {
                 secret.read()?;
                 Keyring::load(std::slice::from_ref(keystore))?;
             }

@@ -1,7 +1,7 @@
 //! Generates a secret key in a key file or an HSM.
 
 use hsm::KeyName;
-use node::config::{Config, KeystoreConfig, TokenSource};
+use node::config::{Config, TokenSource};
 use node::exit::ExitError;
 use tezos::{Curve, SecretKey};
 
@@ -21,7 +21,7 @@ pub(crate) struct Generate {
 impl Generate {
     pub(crate) fn run(self, config: &Config) -> Result<StoredSecrets> {
         let keystore = self.keystore.find(config)?;
-        if let KeystoreConfig::Pkcs11(source) = keystore {
+        if let Some(source) = keystore.signing_token() {
             return self.generate_in_hsm(config, source);
         }
 

@@ -4,7 +4,7 @@
 //! this node. The cluster signs with it once it is enrolled.
 
 use hsm::KeyName;
-use node::config::{Config, KeystoreConfig, TokenSource};
+use node::config::{Config, TokenSource};
 use node::exit::ExitError;
 use node::keys::share_file::{ShareFile, ShareSecret};
 use tezos::{PublicKeyHash, SecretKey};
@@ -31,7 +31,7 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(self, config: &Config) -> Result<StoredSecrets> {
         let keystore = self.keystore.find(config)?;
-        if let KeystoreConfig::Pkcs11(source) = keystore {
+        if let Some(source) = keystore.signing_token() {
             return self.import_into_hsm(config, source);
         }
 

@@ -41,6 +41,17 @@ pub enum KeystoreConfig {
     Signer(DeviceConfig),
 }
 
+/// How to find out which keys a keystore holds, without opening it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum KeyLocation<'a> {
+    /// Each key has a file in this directory.
+    Directory(&'a Path),
+    /// The configuration lists the keys.
+    Listed(&'a BTreeSet<PublicKeyHash>),
+    /// Only the keystore itself knows.
+    Hidden,
+}
+
 /// A `[[keystore]]` table before validation, with the settings of every backend.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -138,20 +149,43 @@ const LEGACY_TABLE: &str = "keys";
 pub const SEALING_KEY: &str = "quorate-seal";
 
 impl KeystoreConfig {
+    pub fn key_location(&self) -> KeyLocation<'_> {
+        match self {
+            Self::File { dir, .. } | Self::Sealed { dir, .. } => KeyLocation::Directory(dir),
+            Self::Signer(device) => KeyLocation::Listed(&device.keys),
+            Self::Pkcs11(_) => KeyLocation::Hidden,
+        }
+    }
+
     /// Returns the directory of a file-based keystore.
     pub fn dir(&self) -> Option<&Path> {
-        match self {
-            Self::File { dir, .. } | Self::Sealed { dir, .. } => Some(dir),
-            Self::Pkcs11(_) | Self::Signer(_) => None,
+        match self.key_location() {
+            KeyLocation::Directory(dir) => Some(dir),
+            KeyLocation::Listed(_) | KeyLocation::Hidden => None,
         }
     }
 
     /// Returns the settings of an upstream signer.
     pub const fn device(&self) -> Option<&DeviceConfig> {
-        if let Self::Signer(device) = self {
-            Some(device)
-        } else {
-            None
+        match self {
+            Self::Signer(device) => Some(device),
+            Self::File { .. } | Self::Pkcs11(_) | Self::Sealed { .. } => None,
+        }
+    }
+
+    /// Returns the token that holds its signing keys, as opposed to one that only unseals files.
+    pub const fn signing_token(&self) -> Option<&TokenSource> {
+        match self {
+            Self::Pkcs11(token) => Some(token),
+            Self::File { .. } | Self::Sealed { .. } | Self::Signer(_) => None,
+        }
+    }
+
+    /// Returns the directory and the password of its password-encrypted key files.
+    pub fn key_files(&self) -> Option<(&Path, &PasswordSource)> {
+        match self {
+            Self::File { dir, password } => Some((dir, password)),
+            Self::Pkcs11(_) | Self::Sealed { .. } | Self::Signer(_) => None,
         }
     }
 

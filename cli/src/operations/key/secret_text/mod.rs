@@ -9,12 +9,12 @@ use node::input::{self, starts_secret_key};
 use node::keys::share_file::ShareFile;
 use serde::Deserialize;
 use status::manual;
-use tezos::{EncryptedSecretKey, ParseError, SecretKey};
+use status::phrasing::join_with_or;
+use tezos::{EncryptedSecretKey, ParseError, SecretKey, TextPrefixes};
 use zeroize::Zeroizing;
 
 use super::full_key::FullKeyFile;
 use super::shares::UNEXPECTED_SHARE;
-use crate::operations::parse::PUBLIC_KEY_PREFIXES;
 
 #[derive(Debug)]
 pub(super) enum Secret {
@@ -193,23 +193,33 @@ fn explain_missing_key(text: &str) -> String {
              that machine. A TezSign or other hardware signer cannot export its key; see {}",
             manual::page("key-rotation")
         )
-    } else if contains_any(text, &PUBLIC_KEY_PREFIXES) {
+    } else if TextPrefixes::all().any(|prefixes| text.contains(prefixes.public_key)) {
         "this is a public key; use Octez's secret_keys file, or `octez-client show address ALIAS \
          -S`"
         .to_owned()
-    } else if contains_any(text, &["tz1", "tz2", "tz3", "tz4"]) {
+    } else if TextPrefixes::all().any(|prefixes| text.contains(prefixes.hash)) {
         "this is the hash of a public key; use Octez's secret_keys file, or `octez-client show \
          address ALIAS -S`"
             .to_owned()
     } else if text.contains("-----BEGIN") {
-        "this is a PEM file; Tezos keys start with edsk, spsk, p2sk or BLsk".to_owned()
+        format!(
+            "this is a PEM file; Tezos keys start with {}",
+            secret_prefixes()
+        )
     } else if (12..=24).contains(&text.split_whitespace().count()) {
         "this looks like a seed phrase; run `octez-client import keys from mnemonic ALIAS` first, \
          then `octez-client show address ALIAS -S`"
             .to_owned()
     } else {
-        "this is not a secret key; Tezos keys start with edsk, spsk, p2sk or BLsk".to_owned()
+        format!(
+            "this is not a secret key; Tezos keys start with {}",
+            secret_prefixes()
+        )
     }
+}
+
+fn secret_prefixes() -> String {
+    join_with_or(TextPrefixes::all().map(|prefixes| prefixes.secret_key))
 }
 
 fn contains_any(text: &str, patterns: &[&str]) -> bool {
