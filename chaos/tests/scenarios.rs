@@ -4,6 +4,7 @@
 //! Each test runs `quorate-chaos` in a child process, because a scenario needs the main thread and
 //! its own signal handlers.
 
+use std::mem;
 use std::process::{Command, ExitCode};
 
 use chaos::results::results_dir;
@@ -31,7 +32,12 @@ const REMAINING_SCHEDULES: [&str; 13] = [
 /// A fixed seed gives every run the same faults. `make chaos-long` uses new seeds.
 const SCENARIO_SEED: &str = "11";
 
-const SLOW: &str = "slow, so only `make test-all` runs it";
+/// Ignore reasons that assign a scenario to a suite other than `make test`.
+const IN_REST: &str = "in test-rest";
+const IN_ALL: &str = "in test-all";
+
+/// The beginnings of the names of the real scenarios that `make test` runs as a sample.
+const SAMPLE_SCENARIOS: [&str; 2] = ["power cut of all", "a reinstalled node"];
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
@@ -86,11 +92,12 @@ struct Scenario {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
+    let mut arguments = Arguments::from_args();
 
     let mut scenarios = Vec::new();
     scenarios.extend(SAMPLE_SCHEDULES.map(|options| Scenario::simulated(options, None)));
-    scenarios.extend(REMAINING_SCHEDULES.map(|options| Scenario::simulated(options, Some(SLOW))));
+    scenarios
+        .extend(REMAINING_SCHEDULES.map(|options| Scenario::simulated(options, Some(IN_REST))));
     scenarios
         .extend(chaos::real::catalog().map(|(name, needs)| Scenario::on_real_nodes(name, &needs)));
 
@@ -100,6 +107,12 @@ fn main() -> ExitCode {
         scenario.command.arg("--results").arg(file);
     }
     scenarios.extend(OPERATOR_RUNS.map(|(name, steps)| Scenario::operator(name, steps)));
+
+    // `run-tests` reads the ignore reasons with `--bench`, which runs no test. Unlike Rust's own
+    // harness, this one would omit them.
+    if mem::take(&mut arguments.bench) {
+        scenarios.retain(|scenario| scenario.ignore_reason.is_some());
+    }
 
     let trials = scenarios
         .into_iter()
@@ -123,25 +136,34 @@ impl Scenario {
         let mut command = quorate_chaos();
         command.args(["run", "--seed", SCENARIO_SEED, "--only", name]);
 
-        let reason = if needs.is_empty() {
-            SLOW.to_owned()
-        } else {
-            format!("needs {}", needs.join(", "))
-        };
+        let suite = suite_of(name).map(str::to_owned);
+        let needs = (!needs.is_empty()).then(|| format!("needs {}", needs.join(", ")));
+        let reasons: Vec<_> = suite.into_iter().chain(needs).collect();
         Self {
             name: format!("run::{name}"),
             command,
-            ignore_reason: Some(reason),
+            ignore_reason: Some(reasons.join("; ")),
         }
     }
 
     fn operator(name: &str, steps: &str) -> Self {
         let mut command = quorate_chaos();
         command.args(["operator", "--steps", steps]);
+
+        // An `earlier` step runs a release that only `make test-all` compiles.
+        let suite = if steps.contains("earlier") {
+            Some(IN_ALL)
+        } else {
+            suite_of(name)
+        };
+        let reasons: Vec<_> = suite
+            .into_iter()
+            .chain(["needs root and HAProxy"])
+            .collect();
         Self {
             name: format!("operator::{name}"),
             command,
-            ignore_reason: Some("needs root and HAProxy".to_owned()),
+            ignore_reason: Some(reasons.join("; ")),
         }
     }
 
@@ -163,6 +185,13 @@ impl Scenario {
         let show_output = arguments.nocapture;
         Trial::test(name, move || run(command, show_output)).with_ignored_flag(is_ignored)
     }
+}
+
+fn suite_of(name: &str) -> Option<&'static str> {
+    let is_sample = SAMPLE_SCENARIOS
+        .iter()
+        .any(|sample| name.starts_with(sample));
+    (!is_sample).then_some(IN_REST)
 }
 
 fn quorate_chaos() -> Command {

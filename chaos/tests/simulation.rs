@@ -44,6 +44,7 @@ fn every_theme_upholds_all_invariants() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn every_drill_reaches_its_expected_outcome() {
     for seed in 1..=DRILL_COUNT {
         let schedule = Schedule {
@@ -59,6 +60,7 @@ fn every_drill_reaches_its_expected_outcome() {
 
 /// The seeds above `COUNT` repeat the first scenarios with threshold keys.
 #[test]
+#[ignore = "in test-rest"]
 fn only_one_of_two_clusters_signs_r12() {
     for seed in 1..rivals::COUNT + 5 {
         let schedule = Schedule {
@@ -74,6 +76,7 @@ fn only_one_of_two_clusters_signs_r12() {
 
 /// Also checks coverage, because attacks that all fail for unrelated reasons would prove nothing.
 #[test]
+#[ignore = "in test-rest"]
 fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
     let mut counts = Counts::default();
     let attacks = [
@@ -105,6 +108,7 @@ fn byzantine_node_double_signs_only_with_requests_from_two_bakers() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn every_saved_seed_upholds_all_invariants() {
     let all = SavedSeed::all(&saved_seed::directory()).unwrap();
     assert!(!all.is_empty());
@@ -124,6 +128,7 @@ fn every_saved_seed_upholds_all_invariants() {
 const CHILD_SEED: &str = "QUORATE_CHAOS_SIMULATION_SEED";
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_seed_gives_the_same_history_in_every_process() {
     let schedule = |seed| Schedule {
         seed,
@@ -140,7 +145,7 @@ fn a_seed_gives_the_same_history_in_every_process() {
     for seed in [1, 2, 3] {
         let outcome = schedule(seed).run();
         let child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", "--nocapture"])
+            .args(["--exact", "--include-ignored", "--nocapture"])
             .arg("a_seed_gives_the_same_history_in_every_process")
             .env(CHILD_SEED, seed.to_string())
             .output()

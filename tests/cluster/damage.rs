@@ -89,6 +89,7 @@ async fn check_finds_damage_on_a_running_node_and_signing_continues_r50() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn the_daily_check_finds_damaged_and_missing_key_files_r50() {
     // A day now takes about 17 seconds.
     let world = World::with(CURVES, "times.witness_interval_ms = 1").await;

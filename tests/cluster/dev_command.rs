@@ -95,7 +95,7 @@ impl Drop for DevProcess {
 }
 
 #[test]
-#[ignore = "needs SoftHSM"]
+#[ignore = "in test-rest; needs SoftHSM"]
 fn demos_with_and_without_hsm_run_in_one_directory() {
     let dir = directory();
     softhsm();
@@ -108,7 +108,7 @@ fn demos_with_and_without_hsm_run_in_one_directory() {
 
 /// Ctrl-C in a terminal goes to the whole process group.
 #[tokio::test]
-#[ignore = "needs SoftHSM"]
+#[ignore = "in test-rest; needs SoftHSM"]
 async fn the_demo_runs_after_an_interrupted_first_start() {
     let dir = directory();
     softhsm();
@@ -149,6 +149,7 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
     test_kit::need("curl");
     let dir = directory();

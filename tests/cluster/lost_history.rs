@@ -160,7 +160,7 @@ async fn only_new_messages_far_below_a_known_head_are_refused_r51() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-rest; needs earlier releases"]
 async fn an_older_follower_relays_the_refusal_r51() {
     let mut bakery = bakery_at_level_100().await;
     let follower = bakery.world.followers().await[0];

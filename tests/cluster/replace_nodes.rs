@@ -191,6 +191,7 @@ async fn every_running_node_is_replaced_without_losing_a_request_r38() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     // This cluster only provides the keys and a directory.
     let world = World::of(&[Curve::Ed25519]).await;
@@ -368,6 +369,7 @@ impl ConflictingBaker {
 /// Kills and restarts a node in each role, either while the command is in flight or as soon as the
 /// new node reaches the next step.
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
     let world = World::of(&[Curve::Ed25519]).await;
     let urls = (1..=3).map(|id| world.node(id).signer_url()).collect();

@@ -203,7 +203,7 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
 
 /// This version doesn't understand fencing orders.
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-rest; needs earlier releases"]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
     let earlier = release_build("4fcf674");
     let plan = Plan {
@@ -217,7 +217,7 @@ async fn an_old_node_of_an_earlier_version_is_shown_r39() {
 
 /// Version 0.6.0 predates cluster announcements, so it needs a different message than 0.7.0.
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn an_old_node_of_an_earlier_version_stops_r39() {
     for commit in ["31c1fa0", "9c812f83"] {
         let plan = Plan {

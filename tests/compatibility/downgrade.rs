@@ -42,7 +42,7 @@ fn stored_files(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
     let earlier = release_build(RELEASE_0_7_0);
     let mut world = cluster_of(&earlier).await;
@@ -59,7 +59,7 @@ async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
     let earlier = release_build(RELEASE_0_7_0);
     let mut world = cluster_of(&earlier).await;
@@ -86,7 +86,7 @@ async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
     let earlier = release_build(RELEASE_0_7_0);
     let current = PathBuf::from(quorate());
@@ -120,7 +120,7 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
     let mut world = World::in_mode(&[Curve::Ed25519], "auto").await;
     wait_for_page(&world, 3, "/nodes", r#""active_log_format":4"#).await;
@@ -136,7 +136,7 @@ async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
 }
 
 #[test]
-#[ignore = "needs dpkg"]
+#[ignore = "in test-rest; needs dpkg"]
 fn the_package_warns_only_when_an_older_version_replaces_it() {
     test_kit::need("dpkg");
     let prerm = include_str!("../../deploy/debian/prerm");

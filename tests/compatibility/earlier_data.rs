@@ -53,6 +53,7 @@ async fn the_data_of_the_oldest_release_remains_usable_r34() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn the_data_of_every_later_release_remains_usable_r34() {
     for release in releases()
         .iter()

@@ -9,7 +9,7 @@ use crate::keys::safety_stops::{APPLY, MIGRATE, Playbook};
 const VERSION_0_8_0: &str = "ee6df536";
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-rest; needs earlier releases"]
 async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
     let playbook = Playbook::start().await;
     let run = async |command: &str| {
@@ -57,7 +57,7 @@ async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-rest; needs earlier releases"]
 async fn a_stop_survives_a_rollback_and_the_cli_enforces_it_r49() {
     let mut playbook = Playbook::start().await;
     playbook.detect_other_signer(110).await;

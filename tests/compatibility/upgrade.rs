@@ -14,7 +14,7 @@ use crate::keys::two_bakers::{Baker, wait_for_page};
 use crate::support::world::{PATIENCE, World, attestation, level_round, plan, quorate};
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-rest; needs earlier releases"]
 async fn a_rolling_upgrade_loses_no_request_r34() {
     for earlier in &rolling_upgrade_builds() {
         for leader_first in [true, false] {
@@ -24,7 +24,7 @@ async fn a_rolling_upgrade_loses_no_request_r34() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
     let earlier = release_build("31c1fa0");
     let mut world = cluster_of(&earlier).await;
@@ -69,7 +69,7 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r36() {
     let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let [first, second] = Baker::unauthorized_pair(&world, Curve::Ed25519);
@@ -86,21 +86,21 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-rest; needs earlier releases"]
 async fn an_upgrade_from_the_newest_release_can_be_rolled_back_under_load_r34() {
     let newest = rolling_upgrade_builds().pop().unwrap();
     upgrade_and_roll_back(&newest, 4).await;
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
     let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
     wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn an_upgrade_from_0_6_0_can_be_rolled_back_under_load_r34() {
     upgrade_and_roll_back(&release_build("31c1fa0"), 2).await;
 }
@@ -128,7 +128,7 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
     let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let hash = world.key(Curve::Ed25519).hash().to_string();
@@ -147,7 +147,7 @@ async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
 }
 
 #[tokio::test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
     let mut world = cluster_of(&release_build("9c812f83")).await;
     let key = world.key(Curve::Ed25519);

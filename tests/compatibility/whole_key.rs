@@ -11,7 +11,7 @@ use super::builds::release_build;
 use crate::support::world::{directory, quorate};
 
 #[test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 fn keys_from_0_6_0_and_0_7_0_open_with_ordinary_password_files() {
     let generated = InvitationCode::random().unwrap().to_string();
     let utf16: Vec<u8> = "\u{feff}offline for years\r\n"
@@ -34,7 +34,7 @@ fn keys_from_0_6_0_and_0_7_0_open_with_ordinary_password_files() {
 }
 
 #[test]
-#[ignore = "needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 fn keys_from_0_6_0_open_with_password_files_that_0_7_0_rejected() {
     for password_file in [
         b"offline".as_slice(),

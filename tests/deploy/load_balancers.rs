@@ -254,7 +254,7 @@ async fn haproxy_loses_no_request() {
 }
 
 #[tokio::test]
-#[ignore = "needs nginx"]
+#[ignore = "in test-rest; needs nginx"]
 async fn nginx_loses_no_request() {
     no_request_is_lost("nginx").await;
 }
@@ -348,7 +348,7 @@ async fn haproxy_never_gives_up_on_all_nodes() {
 }
 
 #[tokio::test]
-#[ignore = "needs nginx"]
+#[ignore = "in test-rest; needs nginx"]
 async fn nginx_never_gives_up_on_all_nodes() {
     the_next_request_works_after_all_nodes_failed("nginx").await;
 }
@@ -377,7 +377,7 @@ async fn haproxy_returns_502_while_all_nodes_hang() {
 }
 
 #[tokio::test]
-#[ignore = "needs nginx"]
+#[ignore = "in test-rest; needs nginx"]
 async fn nginx_returns_502_while_all_nodes_hang() {
     returns_502_while_all_nodes_hang("nginx").await;
 }
@@ -458,7 +458,7 @@ async fn haproxy_retries_a_request_with_a_late_body() {
 }
 
 #[tokio::test]
-#[ignore = "needs nginx"]
+#[ignore = "in test-rest; needs nginx"]
 async fn nginx_retries_a_request_with_a_late_body() {
     retries_a_request_with_a_late_body("nginx").await;
 }
@@ -491,13 +491,13 @@ async fn resolves_nodes_when_dns_starts_late(program: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs dnsmasq and HAProxy"]
+#[ignore = "in test-rest; needs dnsmasq and HAProxy"]
 async fn haproxy_finds_nodes_when_dns_starts_late() {
     resolves_nodes_when_dns_starts_late("haproxy").await;
 }
 
 #[tokio::test]
-#[ignore = "needs dnsmasq and nginx"]
+#[ignore = "in test-rest; needs dnsmasq and nginx"]
 async fn nginx_finds_nodes_when_dns_starts_late() {
     resolves_nodes_when_dns_starts_late("nginx").await;
 }

@@ -118,6 +118,7 @@ async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn no_attestation_is_lost_with_a_baker_or_a_leader() {
     for signatures in ["auto", "recorded"] {
         let (mut world, bakers) = start(signatures).await;

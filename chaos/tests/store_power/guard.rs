@@ -53,7 +53,7 @@ pub(crate) async fn start_and_stop(directory: &Path) {
 }
 
 #[tokio::test]
-#[ignore = "needs FUSE"]
+#[ignore = "in test-rest; needs FUSE"]
 async fn power_cut_at_any_fsync_leaves_a_usable_guard_and_never_a_stale_format_1_r11() {
     let _serial = SERIAL.lock().await;
     let disks = [

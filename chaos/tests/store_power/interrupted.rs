@@ -12,7 +12,7 @@ use crate::{Machine, SERIAL, StoreProcess, reopen};
 use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
-#[ignore = "needs FUSE"]
+#[ignore = "in test-rest; needs FUSE"]
 async fn an_interrupted_init_is_refused_or_completed_r9() {
     let _serial = SERIAL.lock().await;
 
@@ -67,7 +67,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-#[ignore = "needs FUSE"]
+#[ignore = "in test-rest; needs FUSE"]
 async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
     let _serial = SERIAL.lock().await;
     let released = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

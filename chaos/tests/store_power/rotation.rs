@@ -69,19 +69,19 @@ fn extend_log(directory: &Path) {
 }
 
 #[tokio::test]
-#[ignore = "needs FUSE"]
+#[ignore = "in test-rest; needs FUSE"]
 async fn power_cut_that_drops_writes_loses_nothing_acknowledged_r5() {
     cut_at_every_operation(Survival::Drop).await;
 }
 
 #[tokio::test]
-#[ignore = "needs FUSE"]
+#[ignore = "in test-rest; needs FUSE"]
 async fn power_cut_that_keeps_random_writes_loses_nothing_acknowledged_r5() {
     cut_at_every_operation(Survival::Random).await;
 }
 
 #[tokio::test]
-#[ignore = "needs FUSE"]
+#[ignore = "in test-rest; needs FUSE"]
 async fn power_cut_that_tears_a_write_loses_nothing_acknowledged_r5() {
     cut_at_every_operation(Survival::Torn).await;
 }

@@ -72,7 +72,7 @@ fn read(mut from: &UnixStream) -> io::Result<Vec<u8>> {
 }
 
 #[tokio::test]
-#[ignore = "needs a software TPM"]
+#[ignore = "in test-rest; needs a software TPM"]
 async fn a_slow_tpm_creates_keys_while_a_node_is_signing_r28() {
     let chip = SlowTpm::default();
     let device = device::tpm(&chip).await;

@@ -68,7 +68,7 @@ async fn your_own_token_or_softhsm_works_r28() {
 }
 
 #[tokio::test]
-#[ignore = "needs kryoptic"]
+#[ignore = "in test-rest; needs kryoptic"]
 async fn kryoptic_works_r28() {
     check(
         "kryoptic",
@@ -79,14 +79,14 @@ async fn kryoptic_works_r28() {
 }
 
 #[tokio::test]
-#[ignore = "needs a software TPM"]
+#[ignore = "in test-rest; needs a software TPM"]
 async fn a_tpm_works_r28() {
     let device = device::tpm(&chip::SlowTpm::default()).await;
     check("TPM", device, "generate-tz3 seal-RsaOaep").await;
 }
 
 #[tokio::test]
-#[ignore = "needs NSS"]
+#[ignore = "in test-rest; needs NSS"]
 async fn nss_works_with_and_without_a_login_r28() {
     let expected = "generate-tz3 import-tz3 seal-";
     tokio::join!(
@@ -98,7 +98,7 @@ async fn nss_works_with_and_without_a_login_r28() {
 /// The quirks come from AWS's "Known issues for the PKCS #11 library", `C_FindObjectsInit` in
 /// yubihsm_pkcs11.c, and object.rs in nethsm-pkcs11.
 #[tokio::test]
-#[ignore = "needs SoftHSM"]
+#[ignore = "in test-rest; needs SoftHSM"]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     let failed = "CKR_FUNCTION_FAILED".into();
     let cloud = softhsm_with_quirks([

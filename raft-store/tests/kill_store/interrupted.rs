@@ -13,7 +13,7 @@ use crate::archive::state;
 use crate::{SERIAL, require_strace, start_with_fault};
 
 #[tokio::test]
-#[ignore = "needs strace"]
+#[ignore = "in test-rest; needs strace"]
 async fn an_interrupted_init_is_refused_and_then_completed_r9() {
     let _serial = SERIAL.lock().await;
     require_strace();
@@ -78,7 +78,7 @@ fn node_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-#[ignore = "needs strace"]
+#[ignore = "in test-rest; needs strace"]
 async fn an_interrupted_conversion_resumes_r34() {
     let _serial = SERIAL.lock().await;
     require_strace();

@@ -304,6 +304,7 @@ fn inflict(dir: &Path, log: WalFile, damage: Damage) {
 /// Entries that aren't known to be committed have been acknowledged too, so they must not be lost.
 /// The guard's sequence number alone protects them, as long as one record of the WAL file remains.
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
     let temp = tempfile::tempdir().unwrap();
     let image = crash_image(temp.path(), Layout::TwoWalFiles).await;
@@ -359,6 +360,7 @@ async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (WalFile, Da
 
 /// Flips a bit in every file, and truncates every file, at several offsets each.
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
     let temp = tempfile::tempdir().unwrap();
     let killed = crash_image(temp.path(), Layout::Purged).await;

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::site::{Site, UNATTENDED_SETUP};
 
 #[test]
+#[ignore = "in test-rest"]
 fn secrets_come_from_files_and_an_open_invitation_is_visible() {
     let site = Site::new();
     site.stub_rpc("ping/secret", &json!("OK"));
@@ -51,6 +52,7 @@ fn secrets_come_from_files_and_an_open_invitation_is_visible() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn setup_sends_no_ping_during_an_outage() {
     let site = Site::new();
     site.stub_rpc("ping/secret", &json!("OK"));

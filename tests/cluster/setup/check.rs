@@ -6,6 +6,7 @@ use super::site::Site;
 use super::{BAKER, GREETING, IMPORT};
 
 #[test]
+#[ignore = "in test-rest"]
 fn check_lists_the_most_severe_problem_first_r24() {
     let site = Site::of_three();
     let send_health_checks = |nodes: &str| {
@@ -138,6 +139,7 @@ fn check_on_baker_host(site: &Site) {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn an_interrupted_setup_has_one_next_step() {
     let site = Site::new();
     site.run(1, "setup")

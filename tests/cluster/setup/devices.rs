@@ -41,6 +41,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn setup_finds_a_device_and_the_third_machine_only_votes() {
     let (site, keys) = site_with_bls_keys();
     site.write(
@@ -112,6 +113,7 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn voting_only_node_can_add_a_device_and_recovery_requests_no_fencing_order() {
     let (site, keys) = site_with_bls_keys();
     let devices =

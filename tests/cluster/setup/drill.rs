@@ -72,6 +72,7 @@ fn a_drill_passes_and_check_says_when() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_drill_fails_if_the_baker_reaches_no_other_node() {
     let site = Site::of_three();
     while_baking(&site, vec![1], || {
@@ -83,7 +84,7 @@ fn a_drill_fails_if_the_baker_reaches_no_other_node() {
 }
 
 #[test]
-#[ignore = "needs pkill"]
+#[ignore = "in test-rest; needs pkill"]
 fn node_resumes_after_the_drill_command_is_killed() {
     test_kit::need("pkill");
     let site = Site::of_three();
@@ -135,6 +136,7 @@ fn site_with_devices() -> (Site, [Arc<Device>; 2]) {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_drill_waits_until_a_slow_attestation_is_delivered() {
     let (site, devices) = site_with_devices();
     assert!(site.signs(1, 8_012_371));
@@ -152,6 +154,7 @@ fn a_drill_waits_until_a_slow_attestation_is_delivered() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_drill_promptly_reports_a_spare_device_that_refuses_to_sign() {
     let (site, devices) = site_with_devices();
     while_baking(&site, vec![3], || {

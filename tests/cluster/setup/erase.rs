@@ -6,6 +6,7 @@ use super::site::{Site, UNATTENDED_SETUP};
 use super::{BAKER, GREETING, IMPORT, SECRET};
 
 #[test]
+#[ignore = "in test-rest"]
 fn an_interrupted_setup_is_erased_and_begins_again() {
     let site = Site::new();
     site.run(1, "setup")
@@ -37,6 +38,7 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_node_that_signs_is_not_erased() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));
@@ -65,6 +67,7 @@ fn a_node_that_signs_is_not_erased() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     let site = Site::of_three();
     site.stub_rpc(

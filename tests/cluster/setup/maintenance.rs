@@ -7,6 +7,7 @@ use super::site::{Site, UNATTENDED_SETUP};
 use super::{BAKER, CONFIRM_NODES, ENROLL, INVITE, NO_DOWNGRADE, SECRET};
 
 #[test]
+#[ignore = "in test-rest"]
 fn invite_and_join_replace_a_node() {
     let site = Site::of_three();
     site.run(1, "invite").exits_with(
@@ -65,6 +66,7 @@ fn invite_and_join_replace_a_node() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_member_leaves_its_cluster_only_through_that_cluster() {
     let site = Site::of_three();
     let join_command = site
@@ -96,6 +98,7 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn mistaken_commands_leave_a_healthy_node_in_place() {
     let site = Site::of_three();
     let join_command = site
@@ -137,6 +140,7 @@ fn mistaken_commands_leave_a_healthy_node_in_place() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn cluster_is_recovered_from_the_last_node_or_its_backup() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));
@@ -205,6 +209,7 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let site = Site::of_three();
     let for_n3 = site
@@ -258,6 +263,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn joining_node_inherits_the_cluster_timeouts() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -299,6 +305,7 @@ fn joining_node_inherits_the_cluster_timeouts() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn ping_url_is_tested_and_copied_to_joining_nodes() {
     let site = Site::new();
     site.stub_rpc("ping/secret", &json!("OK"));

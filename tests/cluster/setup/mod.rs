@@ -175,6 +175,7 @@ fn three_commands_make_a_cluster() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn invalid_answer_repeats_only_its_own_prompt() {
     let site = Site::new();
     let mistakes = "
@@ -258,6 +259,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn the_old_signer_runs_until_all_three_are_ready_r42() {
     let site = Site::new();
     site.set_attested(true);
@@ -290,6 +292,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
 
 /// Follows `docs/setups/single-node.md`.
 #[test]
+#[ignore = "in test-rest"]
 fn an_active_baker_can_start_with_one_node() {
     let site = Site::new();
     site.set_attested(true);
@@ -324,6 +327,7 @@ fn an_active_baker_can_start_with_one_node() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn setup_on_the_second_machine_enrolls_nothing() {
     let site = Site::new();
     let missing = site.script(1, "setup").unwrap_err();
@@ -358,6 +362,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
     let mut site = Site::new();
     let [key, companion] = [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
@@ -410,7 +415,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
 }
 
 #[test]
-#[ignore = "needs SoftHSM"]
+#[ignore = "in test-rest; needs SoftHSM"]
 fn copyable_key_is_transferred_between_hsms() {
     let module = softhsm();
     let mut site = Site::new();

@@ -50,6 +50,7 @@ fn register(site: &Site, role: &str, active: &Value) {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
     let site = Site::new();
     let setup = setup_until_invitation(&site);
@@ -76,6 +77,7 @@ fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn the_status_says_when_the_new_keys_become_active() {
     let site = Site::new();
     let position = json!({ "level": 8_012_341, "cycle": 556, "cycle_position": 341 });
@@ -103,6 +105,7 @@ fn the_status_says_when_the_new_keys_become_active() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_recovery_during_the_wait_does_not_need_the_manager_key() {
     let site = Site::new();
     setup_until_invitation(&site).press_ctrl_c();
@@ -119,6 +122,7 @@ fn a_recovery_during_the_wait_does_not_need_the_manager_key() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_spare_machine_does_not_enroll_registered_keys() {
     let site = Site::new();
     setup_until_invitation(&site).press_ctrl_c();
@@ -139,6 +143,7 @@ fn a_spare_machine_does_not_enroll_registered_keys() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_rotation_resumes_with_a_password_from_a_pipe() {
     let site = Site::new();
     setup_until_invitation(&site).press_ctrl_c();

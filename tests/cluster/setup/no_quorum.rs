@@ -25,6 +25,7 @@ fn site_with_n1_replaced() -> Site {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     let site = Site::of_three();
     for machine in 1..=3 {
@@ -64,6 +65,7 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
     let site = Site::of_three();
     site.script(3, "setup --address 10.0.0.23 --yes").unwrap();
@@ -95,6 +97,7 @@ fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
     let site = site_with_n1_replaced();
     site.script(2, "setup --address 10.0.0.22 --yes").unwrap();
@@ -106,6 +109,7 @@ fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node() {
     let site = site_with_n1_replaced();
     replace(&site, 2, 5, 3);
@@ -148,6 +152,7 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn recover_changes_nothing_without_a_lost_cluster() {
     let site = Site::of_three();
     site.run(1, "recover").exits_with(
@@ -179,6 +184,7 @@ fn recover_changes_nothing_without_a_lost_cluster() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
     let site = Site::new();
     site.stub_rpc("ping/secret", &json!("OK"));

@@ -148,6 +148,7 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn only_key_commands_continue_beside_a_competing_cluster_r42() {
     // The remaining two nodes keep announcing themselves to the address of machine 1.
     let site = Site::of_three();
@@ -170,6 +171,7 @@ fn only_key_commands_continue_beside_a_competing_cluster_r42() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn only_key_commands_continue_after_a_recent_signature_r42() {
     let site = Site::new();
     let refused = Refused("Another signer is using");
@@ -182,6 +184,7 @@ fn only_key_commands_continue_after_a_recent_signature_r42() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
     let site = Site::new();
     let oversized = json!("x".repeat(2 << 20));
@@ -203,6 +206,7 @@ fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn only_guided_commands_need_a_synced_octez_node_r42() {
     let site = Site::new();
     let set_hazard = |is_on: bool| {
@@ -237,7 +241,7 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
 }
 
 #[test]
-#[ignore = "needs network namespaces"]
+#[ignore = "in test-rest; needs network namespaces"]
 fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42() {
     test_kit::in_private_network(|| {
         let site = Site::of_three();
@@ -266,7 +270,7 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
 }
 
 #[test]
-#[ignore = "needs network namespaces"]
+#[ignore = "in test-rest; needs network namespaces"]
 fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
     test_kit::in_private_network(|| {
         let site = Site::of_three();
@@ -296,7 +300,7 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
 }
 
 #[test]
-#[ignore = "needs network namespaces"]
+#[ignore = "in test-rest; needs network namespaces"]
 fn an_edit_runs_the_preflight_check_only_if_it_opens_something_r49() {
     test_kit::in_private_network(|| {
         let site = Site::new();
@@ -321,6 +325,7 @@ fn an_edit_runs_the_preflight_check_only_if_it_opens_something_r49() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_person_lifts_a_safety_stop_by_confirming_its_warning_r49() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();

@@ -15,6 +15,7 @@ fn write_wallet(site: &Site, name: &str, secret: &str) {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
     let site = Site::of_three();
     let [second_baker, first, next] =
@@ -74,6 +75,7 @@ fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn unsuitable_keys_are_refused_before_anything_is_stored() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -97,6 +99,7 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_new_key_does_not_inherit_authorized_keys_from_a_disabled_one_r49() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -118,6 +121,7 @@ fn a_new_key_does_not_inherit_authorized_keys_from_a_disabled_one_r49() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_companion_key_that_was_never_registered_is_reported() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();

@@ -35,6 +35,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
     let site = Site::of_three();
     assert!(site.signs(2, FIRST_LEVEL));
@@ -82,6 +83,7 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn node_restored_to_its_single_node_state_disables_its_key_r12() {
     let site = Site::new();
     let join_command = site
@@ -117,6 +119,7 @@ fn node_restored_to_its_single_node_state_disables_its_key_r12() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_given_backup_is_recorded_or_refused_r12() {
     let site = Site::of_three();
     assert_eq!(site.copy_backup(1, &[1, 4, 5]).voters.len(), 3);
@@ -161,6 +164,7 @@ fn a_cluster_is_recovered_only_once_r12() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_backup_with_a_mistyped_level_does_not_block_a_rebuilt_cluster_r49() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -178,6 +182,7 @@ fn a_backup_with_a_mistyped_level_does_not_block_a_rebuilt_cluster_r49() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -195,6 +200,7 @@ fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn members_of_a_superseded_cluster_can_join_its_successor_r12() {
     let site = Site::of_three();
     site.script(1, "key disable $BAKER --yes").unwrap();
@@ -218,6 +224,7 @@ fn members_of_a_superseded_cluster_can_join_its_successor_r12() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_lost_cluster_does_not_recover_its_successor_r12() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
@@ -238,6 +245,7 @@ fn a_lost_cluster_does_not_recover_its_successor_r12() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn key_apply_and_edit_cannot_allow_past_levels_r12() {
     let site = Site::new();
     site.script(1, "setup --no-key --octez-node 10.0.0.10 --yes")

@@ -210,6 +210,7 @@ pub(super) fn expand(placeholders: &[(&str, String)], text: &str) -> String {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn transcripts_omit_only_timing_dependent_lines() {
     let output = format!(
         "Starting the node...\r\n\

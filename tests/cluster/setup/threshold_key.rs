@@ -88,6 +88,7 @@ fn find_secret_keys(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn baker_migrates_to_threshold_keys_and_replaces_a_node() {
     let site = Site::of_three();
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();

@@ -29,6 +29,7 @@ fn lose_n3_and_restart(site: &Site, while_stopped: &str) {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_replacement_inherits_the_role_even_after_a_restart() {
     let site = with_voting_only_n3();
     lose_n3_and_restart(&site, "true");
@@ -43,6 +44,7 @@ fn a_replacement_inherits_the_role_even_after_a_restart() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn an_unknown_role_is_reported_before_the_join_command() {
     let site = with_voting_only_n3();
     lose_n3_and_restart(&site, "rm data/roles.json");
@@ -52,6 +54,7 @@ fn an_unknown_role_is_reported_before_the_join_command() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_voting_only_node_does_not_promise_keys() {
     let site = with_voting_only_n3();
     site.run(3, "invite n2").exits_with(

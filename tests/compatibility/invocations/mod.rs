@@ -11,10 +11,10 @@ use super::builds::release_build;
 use crate::support::world::{directory, quorate};
 
 macro_rules! release_scripts {
-    ($($test:ident: $script:literal at $commit:literal,)*) => {
+    ($(#[$suite:meta] $test:ident: $script:literal at $commit:literal,)*) => {
         mod current_build_passes {
             $(#[test]
-            #[ignore = "needs Node.js and user namespaces"]
+            #[$suite]
             fn $test() {
                 super::run_script(concat!("invocations/", $script), super::quorate().as_ref());
             })*
@@ -22,7 +22,7 @@ macro_rules! release_scripts {
 
         mod release_passes {
             $(#[test]
-            #[ignore = "needs earlier releases, Node.js and user namespaces"]
+            #[ignore = "in test-all; needs earlier releases, Node.js and user namespaces"]
             fn $test() {
                 super::run_script(concat!("invocations/", $script), &super::release_build($commit));
             })*
@@ -31,10 +31,15 @@ macro_rules! release_scripts {
 }
 
 release_scripts! {
+    #[ignore = "needs Node.js and user namespaces"]
     the_script_for_5d0fd31: "5d0fd31.sh" at "5d0fd31",
+    #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_4fcf674: "4fcf674.sh" at "4fcf674",
+    #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_0_6_0: "0.6.0.sh" at "31c1fa0",
+    #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_0_7_0: "0.7.0.sh" at "9c812f83",
+    #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_0_8_0: "0.8.0.sh" at "ee6df536",
 }
 

@@ -85,6 +85,7 @@ async fn assert_guarantees(models: &[Model], curves: &[Curve]) {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn signers_of_all_curves_uphold_the_guarantees() {
     assert_guarantees(
         &[
@@ -98,6 +99,7 @@ async fn signers_of_all_curves_uphold_the_guarantees() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_device_signs_for_a_baker_with_a_newer_signature_version() {
     let models = [Model::OctezSigner; 3];
     let mut fixture = DeviceCluster::start(&models, &[Curve::Bls12_381], LONG_TIMEOUTS).await;
@@ -124,6 +126,7 @@ async fn devices_that_refuse_repeats_uphold_the_guarantees() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn the_only_device_stays_in_service_after_delays_and_refusals() {
     let mut fixture = DeviceCluster::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
 
@@ -150,6 +153,7 @@ async fn the_only_device_stays_in_service_after_delays_and_refusals() {
 /// Nothing runs `key reload` between failures, so the spare may still be marked as failed when it
 /// is needed. Failover times are checked in the simulator.
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn no_level_is_lost_while_one_slow_device_fails() {
     use DeviceFault::{CutAnswer, Hangs, Locked, Off, Refuses, Unplugged, WrongSignature};
 
@@ -209,6 +213,7 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_late_signature_is_used_if_the_spare_is_broken() {
     let mut fixture = DeviceCluster::start(
         &[Model::Ledger; 2],
@@ -227,6 +232,7 @@ async fn a_late_signature_is_used_if_the_spare_is_broken() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_ledger_that_refuses_an_outdated_preattestation_stays_in_service() {
     let mut fixture =
         DeviceCluster::start(&[Model::Ledger; 2], &[Curve::Ed25519], LONG_TIMEOUTS).await;
@@ -293,6 +299,7 @@ async fn the_spare_signs_what_a_dead_leader_never_released() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_message_that_all_devices_refuse_does_not_block_the_next() {
     let mut fixture =
         DeviceCluster::start(&[Model::Tezsign; 2], &[Curve::Bls12_381], LONG_TIMEOUTS).await;
@@ -319,6 +326,7 @@ async fn a_message_that_all_devices_refuse_does_not_block_the_next() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_failed_spare_is_reported_without_a_signing_request() {
     let fixture = DeviceCluster::start(
         &[Model::Ledger, Model::Tezsign, Model::Signatory],
@@ -346,6 +354,7 @@ async fn a_failed_spare_is_reported_without_a_signing_request() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn leader_rotation_uses_each_device_and_detects_a_broken_one() {
     let mut fixture = DeviceCluster::start(
         &[Model::Russignol; 3],
@@ -391,6 +400,7 @@ async fn leader_rotation_uses_each_device_and_detects_a_broken_one() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
     let fixture = DeviceCluster::start(
         &[Model::Tezsign, Model::OctezSigner],
@@ -466,6 +476,7 @@ async fn a_voting_only_node_is_healthy_and_operations_cause_no_failover() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn check_fails_if_others_can_reach_the_signer() {
     let fixture = DeviceCluster::start(&[Model::Ledger], &[Curve::Ed25519], "").await;
     let check = async || fixture.world.run_command(1, &["check", "--all"]).await.1;

@@ -21,6 +21,7 @@ async fn import_full_key(world: &World, node: u64, full_key: &SecretKey) -> (boo
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_node_without_a_share_refuses_the_full_key() {
     let mut world = start(&[]).await;
     let split = Split::run(&world, "split", &[]).await;
@@ -81,6 +82,7 @@ async fn a_node_without_a_share_refuses_the_full_key() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn shares_of_a_retired_split_cannot_be_imported() {
     let world = start(&[]).await;
     // A key in the Octez format has no split counter, so its splits are unnumbered, as they were in
@@ -126,6 +128,7 @@ async fn shares_of_a_retired_split_cannot_be_imported() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_node_that_distrusts_the_baker_adds_no_fault_tolerance() {
     let (mut world, _split) = start_with_enrolled_key().await;
     let other = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -151,6 +154,7 @@ async fn a_node_that_distrusts_the_baker_adds_no_fault_tolerance() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn key_check_deletes_the_old_shares_of_a_disabled_key() {
     let (world, old) = start_with_enrolled_key().await;
     world
@@ -172,6 +176,7 @@ async fn key_check_deletes_the_old_shares_of_a_disabled_key() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_lost_cluster_is_recovered_while_the_full_key_stays_offline() {
     let (mut lost, old) = start_with_enrolled_key().await;
     let full_key = old.full_key(&lost);

@@ -287,6 +287,7 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn old_shares_stay_until_every_node_has_the_new_one() {
     let mut world = start(&[]).await;
     let old = Split::run(&world, "old", &[]).await;
@@ -340,6 +341,7 @@ async fn old_shares_stay_until_every_node_has_the_new_one() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_cluster_keeps_signing_while_migrating_to_a_threshold_key() {
     let mut world = start(&[Curve::Bls12_381]).await;
     let key = world.key(Curve::Bls12_381);
@@ -378,7 +380,7 @@ async fn a_cluster_keeps_signing_while_migrating_to_a_threshold_key() {
 }
 
 #[tokio::test]
-#[ignore = "needs SoftHSM"]
+#[ignore = "in test-rest; needs SoftHSM"]
 async fn an_hsm_seals_a_share() {
     let plan = Plan {
         settings: SETTINGS,

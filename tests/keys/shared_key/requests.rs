@@ -59,6 +59,7 @@ async fn wait_for_key_check(world: &World) {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_replaced_authorized_key_stays_revoked() {
     let mut world = start(&[]).await;
     let (new, new_secret) = generate_authorized_key();
@@ -97,6 +98,7 @@ async fn a_replaced_authorized_key_stays_revoked() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn one_bakers_authorized_key_cannot_use_another_bakers_shares() {
     let mut world = start(&[]).await;
     let (other, other_secret) = generate_authorized_key();
@@ -119,6 +121,7 @@ async fn one_bakers_authorized_key_cannot_use_another_bakers_shares() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_bakers_two_keys_can_rotate_their_authorized_key_separately() {
     let mut world = start(&[]).await;
     let (new, new_secret) = generate_authorized_key();
@@ -194,6 +197,7 @@ async fn a_second_baker_of_a_threshold_key_still_conflicts() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn shareholders_accept_a_request_from_a_newer_octez() {
     let mut world = start(&[]).await;
     let split = Split::run(&world, "split", &[]).await;

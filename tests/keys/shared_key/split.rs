@@ -66,6 +66,7 @@ impl Workdir {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_rejected_split_creates_and_overwrites_no_files() {
     let workdir = Workdir::new();
     let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -111,6 +112,7 @@ fn a_rejected_split_creates_and_overwrites_no_files() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_poor_password_causes_a_warning_but_still_decrypts_the_key() {
     for (contents, warning) in [
         (b"a".as_slice(), "fewer than 12"),
@@ -145,6 +147,7 @@ fn a_poor_password_causes_a_warning_but_still_decrypts_the_key() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn import_accepts_reformatted_shares_but_never_as_full_keys() {
     let workdir = Workdir::new();
     let report = workdir
@@ -249,6 +252,7 @@ fn import_accepts_reformatted_shares_but_never_as_full_keys() {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_full_key_file_of_format_1_opens_and_counts_its_splits() {
     let workdir = Workdir::new();
     let golden = include_str!("whole-format-1.key");
@@ -307,6 +311,7 @@ fn check_imports_with_a_stored_share(workdir: &Workdir, hash: &str) {
 }
 
 #[test]
+#[ignore = "in test-rest"]
 fn a_full_key_can_be_read_from_a_pipe() {
     let workdir = Workdir::new();
     workdir.run(&format!("{SPLIT} --nodes 1,2,3")).unwrap();

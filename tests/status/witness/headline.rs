@@ -47,6 +47,7 @@ fn has_problem(status: &Status, code: Code) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn every_node_reports_the_first_right_that_passes_without_a_request() {
     let bakery = monitored_bakery(90).await;
     bakery.bake(100, &[Kind::Attestation]).await;
@@ -88,6 +89,7 @@ async fn every_node_reports_the_first_right_that_passes_without_a_request() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_quiet_key_is_checked_between_the_regular_polls() {
     let bakery = monitored_bakery(90).await;
     let before = bakery.chain.requests("participation");
@@ -98,6 +100,7 @@ async fn a_quiet_key_is_checked_between_the_regular_polls() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn observation_periods_and_late_attestations_are_not_mistaken_for_a_stopped_baker() {
     let bakery = monitored_bakery(103).await;
     miss(&bakery, 102);
@@ -117,6 +120,7 @@ async fn observation_periods_and_late_attestations_are_not_mistaken_for_a_stoppe
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
     let bakery = monitored_bakery(90).await;
     // Mainnet's configuration still lists upgrades to protocols that predate Quorate.
@@ -144,6 +148,7 @@ async fn a_user_activated_upgrade_is_reported_until_it_has_happened() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn the_warning_judges_the_protocol_that_overrides_the_voted_one() {
     const KNOWN_PROTOCOL: &str = "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY";
 
@@ -166,6 +171,7 @@ async fn the_warning_judges_the_protocol_that_overrides_the_voted_one() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
     let other = ChainId([1, 2, 3, 4]);
     let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
@@ -216,6 +222,7 @@ async fn attestations_on_another_chain_neither_hide_nor_revive_a_miss() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_key_that_now_only_preattests_is_checked_between_the_regular_polls() {
     let bakery = monitored_bakery(90).await;
     bakery.bake(100, &[Kind::Attestation]).await;

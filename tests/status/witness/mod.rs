@@ -23,7 +23,7 @@ use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{CHAIN, PATIENCE, level_round};
 
 #[tokio::test]
-#[ignore = "needs Chromium"]
+#[ignore = "in test-rest; needs Chromium"]
 async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     let mut bakery = Bakery::start(Curve::Bls12_381, 100, "audit_file = \"audit\"").await;
     bakery.enroll(&["--head", &bakery.chain.head()]).await;
@@ -95,6 +95,7 @@ fn write_keys_file(file: &Path, key: &PublicKey) {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_reenabled_key_gets_an_observation_period_r24() {
     let bakery = Bakery::start(Curve::P256, 100, "").await;
     let file = bakery.world.dir().join("keys.toml");
@@ -203,6 +204,7 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
     let bakery = Bakery::start(Curve::Ed25519, 90, "").await;
     let chain = &bakery.chain;
@@ -314,6 +316,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_cluster_warns_when_it_cannot_detect_other_signers_r24() {
     let bakery = Bakery::start(Curve::Secp256k1, 100, "").await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;

@@ -235,6 +235,7 @@ async fn a_second_signer_is_found_before_the_first_signature_r24() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
     let mut runs = Runs::start(2).await;
     let dir = runs.world.dir().join("first");
@@ -268,6 +269,7 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn no_key_is_disabled_without_a_second_signer_r24() {
     let mut runs = Runs::start(3).await;
     assert_eq!(runs.play(&Other::Nobody).await, [0; 0]);
@@ -280,6 +282,7 @@ async fn no_key_is_disabled_without_a_second_signer_r24() {
 
 /// Measures bakers with rights at all, half and none of the levels. A level takes 120 ms, not 6 s.
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn chain_monitor_traffic_stays_below_20_mb_per_day() {
     let bakery = Bakery::start(Curve::Bls12_381, 1000, "").await;
     let chain = &bakery.chain;

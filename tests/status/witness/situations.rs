@@ -316,6 +316,7 @@ async fn send(ports: &[u16], request: &[u8]) {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn requests_that_cannot_be_parsed_are_reported_as_refusals() {
     let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
@@ -364,6 +365,7 @@ async fn requests_that_cannot_be_parsed_are_reported_as_refusals() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn refusals_are_reported_even_while_other_requests_succeed() {
     let scenario = Scenario::healthy().await;
     scenario.key("edit", &["--kind", "block"]).await;
@@ -410,6 +412,7 @@ async fn refusals_are_reported_even_while_other_requests_succeed() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn on_chain_problems_are_reported() {
     let scenario = Scenario::healthy().await;
     let chain = &scenario.bakery.chain;
@@ -451,6 +454,7 @@ async fn on_chain_problems_are_reported() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_new_key_is_labeled_until_the_configured_baker_registers_it() {
     let baker = unknown_key().hash();
     let bakery = Bakery::start(Curve::Ed25519, 100, &format!("baker = '{baker}'")).await;
@@ -473,6 +477,7 @@ async fn a_new_key_is_labeled_until_the_configured_baker_registers_it() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn protocol_and_key_changes_are_reported_in_advance() {
     let scenario = Scenario::healthy().await;
     let chain = &scenario.bakery.chain;
@@ -497,6 +502,7 @@ async fn protocol_and_key_changes_are_reported_in_advance() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn losing_fault_tolerance_alerts_once() {
     let mut scenario = Scenario::healthy().await;
 
@@ -519,6 +525,7 @@ async fn losing_fault_tolerance_alerts_once() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
     let mut scenario = Scenario::healthy().await;
     let keys = scenario.bakery.world.node(3).data_dir().join("keys");
@@ -546,6 +553,7 @@ async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn minor_problems_do_not_alert() {
     let mut scenario = Scenario::start("heartbeat_url = \"$URL/ping/secret\"").await;
     scenario.expect_problem(Code::NoKey, Severity::Now).await;

@@ -14,7 +14,7 @@ use crate::support::world::{CHAIN, World, attestation, level_round};
 const DELEGATE: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
 #[tokio::test]
-#[ignore = "needs Chromium"]
+#[ignore = "in test-rest; needs Chromium"]
 async fn every_node_shows_what_was_due_signed_and_missed() {
     let first = 2 * CYCLE - 20;
     let mut bakery = Bakery::start(Curve::Bls12_381, first + 2, "").await;
@@ -82,6 +82,7 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
@@ -136,6 +137,7 @@ impl Bakery {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn monitoring_pings_stop_when_the_baker_needs_attention() {
     let url = "heartbeat_url = \"$URL/ping/secret?status=up&msg=OK\"";
     let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
@@ -185,6 +187,7 @@ async fn monitoring_pings_stop_when_the_baker_needs_attention() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn a_companion_key_alone_does_not_bake() {
     let bakery = Bakery::start(Curve::Bls12_381, 100, "").await;
     bakery

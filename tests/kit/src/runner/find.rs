@@ -1,5 +1,6 @@
 //! Builds the test binaries and lists their tests.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -7,8 +8,9 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use crate::Result;
-use crate::plan::{self, Suite};
+use crate::plan;
 use crate::process::Test;
+use crate::suite::{Class, Suite};
 
 /// Builds and lists the tests in `suite` whose names contain one of the `filters`, or all of them
 /// without filters. `programs` is the directory of our binaries, and the fault-injection tests
@@ -28,6 +30,7 @@ pub(crate) fn all(
     let mut tests = Vec::new();
     if has_mutants {
         for mut test in build_tests("--features chaos/mutants --test mutants")? {
+            test.class.suite = Suite::Rest;
             test.variables.push(("QUORATE_CHAOS_OUT", results.into()));
             tests.push(test);
         }
@@ -45,7 +48,7 @@ pub(crate) fn all(
         return Err(format!("no test's name contains any of {filters:?}").into());
     }
 
-    tests.retain(|test| suite.has(&test.name));
+    tests.retain(|test| suite.has(test.class));
     if tests.is_empty() {
         return Err(
             "the matching tests belong to another suite; use `make test-all` with the same ONLY"
@@ -77,6 +80,7 @@ fn build_tests(selection: &str) -> Result<Vec<Test>> {
         };
 
         let ignored = list(program, "--ignored")?;
+        let reasons = ignore_reasons(program)?;
         for name in list(program, "--include-ignored")? {
             // Other tests start this function as their child process. On its own, it does nothing.
             if name.ends_with("subprocess_main") {
@@ -86,7 +90,10 @@ fn build_tests(selection: &str) -> Result<Vec<Test>> {
             let options = ["--exact", "--include-ignored", "--nocapture", &name];
             let mut test = Test::new(format!("{target}::{name}"), program, options);
             test.dir = Path::new(manifest).with_file_name("");
-            test.is_ignored = ignored.contains(&name);
+            if ignored.contains(&name) {
+                let reason = reasons.get(&name).map_or("", String::as_str);
+                test.class = Class::parse(reason).map_err(|error| format!("{name}: {error}"))?;
+            }
             tests.push(test);
         }
     }
@@ -103,10 +110,29 @@ fn list(program: &str, selection: &str) -> Result<Vec<String>> {
         .collect())
 }
 
+/// Returns the reason in each test's `#[ignore]` attribute. `--list` omits the reasons, whereas
+/// `--bench` prints them without running any test.
+fn ignore_reasons(program: &str) -> Result<BTreeMap<String, String>> {
+    let listing = output(Command::new(program).args(["--bench", "--color", "never"]))?;
+
+    let mut reasons = BTreeMap::new();
+    for line in listing
+        .lines()
+        .filter_map(|line| line.strip_prefix("test "))
+    {
+        // Rust's harness prints `ignored, REASON`, and libtest-mimic prints `ignored (REASON)`.
+        if let Some((name, reason)) = line.split_once(" ... ignored") {
+            let reason = reason.trim_matches([',', ' ', '(', ')']);
+            reasons.insert(name.trim_end().to_owned(), reason.to_owned());
+        }
+    }
+    Ok(reasons)
+}
+
 /// Returns the final step, which combines the results of all fault-injection tests.
 fn report(chaos: &Path, results: &Path) -> Test {
     let script = OsStr::new(r#"exec "$0" report "$1"/*.json"#);
-    Test::new(
+    let mut test = Test::new(
         plan::REPORT,
         "sh",
         [
@@ -115,7 +141,9 @@ fn report(chaos: &Path, results: &Path) -> Test {
             chaos.as_os_str(),
             results.as_os_str(),
         ],
-    )
+    );
+    test.class.suite = Suite::Rest;
+    test
 }
 
 fn output(command: &mut Command) -> Result<String> {

@@ -12,6 +12,7 @@ mod find;
 mod plan;
 mod process;
 mod schedule;
+mod suite;
 mod summary;
 
 use std::env;
@@ -25,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 
-use plan::Suite;
+use suite::Suite;
 use summary::Summary;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::plan::{self, Load};
+use crate::suite::Class;
 
 /// How long a test has to unmount its disks after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -28,8 +29,7 @@ pub(crate) struct Test {
     pub(crate) dir: PathBuf,
     pub(crate) limit: Duration,
     pub(crate) load: Load,
-    /// Whether plain `cargo test` ignores it.
-    pub(crate) is_ignored: bool,
+    pub(crate) class: Class,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -74,7 +74,7 @@ impl Test {
             dir: PathBuf::from("."),
             limit: plan::LIMIT,
             load: plan::load(&name),
-            is_ignored: false,
+            class: Class::PLAIN,
             name,
         }
     }
@@ -139,7 +139,7 @@ impl Running {
     }
 
     fn outcome_after_success(&self) -> io::Result<Outcome> {
-        if !self.test.is_ignored
+        if !self.test.class.has_needs
             && let Some(needs) = read_list(&needs(&self.log))?
         {
             return Ok(Outcome::Failed(format!(

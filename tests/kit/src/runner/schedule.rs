@@ -182,7 +182,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [mut marked, unmarked] =
             ["a", "b"].map(|name| shell(name, "echo root >$QUORATE_NEEDS", dir.path()));
-        marked.is_ignored = true;
+        marked.class.has_needs = true;
 
         let expected = [
             ("a".to_owned(), Outcome::Passed),
