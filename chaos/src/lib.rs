@@ -5,8 +5,6 @@ mod baker;
 pub mod bench;
 pub mod cli;
 pub mod convert;
-#[cfg(test)]
-mod documents;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod operator;

@@ -27,6 +27,16 @@ pub enum Exit {
 }
 
 impl Exit {
+    /// Every exit code. A test checks that the manual explains each of these.
+    pub const ALL: [Self; 6] = [
+        Self::Failed,
+        Self::Config,
+        Self::Damaged,
+        Self::Identity,
+        Self::Io,
+        Self::Password,
+    ];
+
     pub const fn code(self) -> u8 {
         match self {
             Self::Failed => 1,

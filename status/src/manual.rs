@@ -1,6 +1,6 @@
 //! Pointers to the manual, for use in messages.
 //!
-//! Pass literals to these functions, so that `chaos/src/documents.rs` can check that each page
+//! Pass literals to these functions, so that `tests/tidy/documents.rs` can check that each page
 //! and section exists.
 
 /// Where the package installs the manual. Its pages are all in this one directory.

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use node::exit::Exit;
 use tezos::Curve;
 
 use crate::support::world::World;
 
 const PAGE: &str = include_str!("../../docs/incidents/troubleshooting.md");
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
-const EXITS: &str = include_str!("../../node/src/exit.rs");
 
 /// Commands that prompt, change the cluster or need a baker host. The test only reads their help.
 const NOT_RUN: [&str; 8] = [
@@ -72,14 +72,8 @@ fn the_runbook_has_every_alert_and_exit_code() {
     let explained: BTreeSet<_> = symptoms().flat_map(|(_, line)| code_spans(line)).collect();
     assert_eq!(explained, alerts);
 
-    // Lines like `Self::Io => 74,`.
-    let codes = EXITS
-        .lines()
-        .filter_map(|line| line.split_once(" => "))
-        .filter_map(|(_, code)| code.trim_end_matches(',').parse::<u8>().ok());
-    let codes: Vec<_> = codes.map(|code| format!("Exit code {code}")).collect();
-    assert!(codes.len() > 5, "{codes:?}");
-    for name in codes {
+    for exit in Exit::ALL {
+        let name = format!("Exit code {}", exit.code());
         let heading = format!("\n### {name}\n");
         assert!(PAGE.contains(&heading), "{name} is missing");
     }

@@ -1,12 +1,12 @@
-//! Enforces the layers of the crate.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! Enforces the layers of `cli` and `node`, and keeps I/O out of the pure crates.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+
+use crate::source::{Module, ModulePath, modules, root};
 
 /// A top-level module can import only those after it.
-const ORDER: [&str; 11] = [
+const CLI_LAYERS: [&str; 11] = [
     "commands",
     "operations",
     "dev",
@@ -20,51 +20,41 @@ const ORDER: [&str; 11] = [
     "ui",
 ];
 
-/// Maps to a file, such as `["ui", "text"]` to `src/ui/text.rs`.
-type ModulePath = Vec<String>;
+const NODE_LAYERS: [&str; 21] = [
+    "run",
+    "admin",
+    "ops",
+    "facts",
+    "api",
+    "witness",
+    "sign",
+    "cluster",
+    "http",
+    "peers",
+    "hello",
+    "keys",
+    "metrics",
+    "request",
+    "config",
+    "octez_node",
+    "input",
+    "log_limiter",
+    "exit",
+    "admission",
+    "http_client",
+];
 
-struct Module {
-    path: ModulePath,
-    /// The source without tests and comments.
-    code: String,
-}
-
-fn modules() -> Vec<Module> {
-    let mut modules = Vec::new();
-    read_modules(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        &[],
-        &mut modules,
-    );
-    modules
-}
-
-fn read_modules(dir: &Path, parent: &[String], modules: &mut Vec<Module>) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let file = entry.unwrap().path();
-        let mut path = parent.to_vec();
-        match file.file_stem().unwrap().to_str().unwrap() {
-            "lib" | "main" | "tests" => continue,
-            "mod" => {}
-            name => path.push(name.to_owned()),
-        }
-
-        if file.is_dir() {
-            read_modules(&file, &path, modules);
-        } else if file.extension().is_some_and(|extension| extension == "rs") {
-            let text = fs::read_to_string(file).unwrap();
-            let lines = text
-                .split("mod tests {")
-                .next()
-                .unwrap()
-                .split_inclusive('\n');
-            let code = lines
-                .filter(|line| !line.trim().starts_with("//"))
-                .collect();
-            modules.push(Module { path, code });
-        }
-    }
-}
+const PURE_DEPENDENCIES: [&str; 9] = [
+    "anstyle",
+    "hex",
+    "maud",
+    "rules",
+    "serde",
+    "tabwriter",
+    "textwrap",
+    "tezos",
+    "thiserror",
+];
 
 /// Returns the absolute form of every path in a module that starts with `crate` or `super`.
 fn imports(module: &Module) -> Vec<ModulePath> {
@@ -99,8 +89,8 @@ fn imports(module: &Module) -> Vec<ModulePath> {
 }
 
 /// Returns the imports between sibling modules. A folder imports whatever its files do.
-fn dependencies() -> BTreeSet<(String, String)> {
-    let modules = modules();
+fn dependencies(directory: &str) -> BTreeSet<(String, String)> {
+    let modules = modules(directory);
     let mut dependencies = BTreeSet::new();
     for module in &modules {
         for import in imports(module) {
@@ -118,39 +108,41 @@ fn dependencies() -> BTreeSet<(String, String)> {
             }
         }
     }
-    assert!(dependencies.contains(&("commands".to_owned(), "operations".to_owned())));
+    assert!(!dependencies.is_empty());
     dependencies
 }
 
 #[test]
 fn a_layer_imports_only_those_below_it() {
-    let place = |name: &str| ORDER.iter().position(|layer| *layer == name);
-    for Module { path, .. } in modules() {
-        assert!(
-            place(&path[0]).is_some(),
-            "{path:?} has no place in the order"
-        );
-    }
-    for (from, to) in dependencies() {
-        assert!(
-            place(&from) <= place(&to),
-            "{from} imports {to}, which is above it"
-        );
+    for (directory, layers) in [("cli", CLI_LAYERS.as_slice()), ("node", &NODE_LAYERS)] {
+        let place = |name: &str| layers.iter().position(|layer| *layer == name);
+        for Module { path, .. } in modules(directory) {
+            assert!(
+                path.first().is_none_or(|name| place(name).is_some()),
+                "{path:?} has no place in the layers of {directory}"
+            );
+        }
+        for (from, to) in dependencies(directory) {
+            assert!(
+                place(&from) <= place(&to),
+                "{from} imports {to}, which is above it in {directory}"
+            );
+        }
     }
 }
 
 #[test]
 fn no_command_imports_another() {
-    for (from, to) in dependencies() {
+    for (from, to) in dependencies("cli") {
         let is_command = to.starts_with("commands::") && !to.starts_with("commands::shared");
         assert!(!is_command, "{from} imports {to}");
     }
 }
 
 #[test]
-fn there_are_no_import_cycles() {
+fn the_cli_has_no_import_cycles() {
     // Prune the ends of every chain of imports, until only cycles remain.
-    let mut remaining = dependencies();
+    let mut remaining = dependencies("cli");
     loop {
         let before = remaining.clone();
         remaining.retain(|(from, to)| {
@@ -174,10 +166,10 @@ fn only_commands_parse_arguments_and_only_ui_prints() {
         ("anstream::", "ui"),
         ("indicatif::", "ui"),
     ];
-    for Module { path, code } in modules() {
+    for Module { path, code } in modules("cli") {
         for (word, layer) in reserved {
             assert!(
-                path[0] == layer || !code.contains(word),
+                path.first().is_none_or(|name| name == layer) || !code.contains(word),
                 "{path:?} uses {word}"
             );
         }
@@ -185,5 +177,40 @@ fn only_commands_parse_arguments_and_only_ui_prints() {
             !code.contains("#[arg(skip"),
             "{path:?} keeps state in its arguments"
         );
+    }
+}
+
+#[test]
+fn pure_crates_use_no_disk_network_clock_or_runtime() {
+    for name in ["rules", "status"] {
+        let manifest: toml::Table = fs::read_to_string(root().join(name).join("Cargo.toml"))
+            .unwrap()
+            .parse()
+            .unwrap();
+        let dependencies = manifest.get("dependencies").unwrap().as_table().unwrap();
+        for dependency in dependencies.keys() {
+            assert!(
+                PURE_DEPENDENCIES.contains(&dependency.as_str()),
+                "{name} uses {dependency}"
+            );
+        }
+
+        for Module { path, code } in modules(name) {
+            // The trait alone performs no I/O, and `tabwriter` needs it to fill a buffer.
+            let code = code.replace("use std::io::Write as _;", "");
+            for word in [
+                "std::fs",
+                "std::io",
+                "std::env",
+                "std::process",
+                "Udp",
+                "ToSocket",
+                "Tcp",
+                "Instant",
+                "SystemTime",
+            ] {
+                assert!(!code.contains(word), "{path:?} in {name} uses {word}");
+            }
+        }
     }
 }

@@ -4,27 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// Appends all Rust source code in a directory to `text`.
-fn sources(directory: &Path, text: &mut String) {
-    for entry in fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_name().unwrap().to_str().unwrap();
-        if path.is_dir() && !["target", ".git", "node_modules"].contains(&name) {
-            sources(&path, text);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            text.push_str(&fs::read_to_string(&path).unwrap());
-        }
-    }
-}
-
-/// Returns the spans of `line` that are enclosed in `quote`.
-fn between(line: &str, quote: char) -> impl Iterator<Item = &str> {
-    line.split(quote).skip(1).step_by(2)
-}
+use crate::source::{between, root, sources};
 
 /// Guesses whether a name refers to a test. Nothing else on the page has such a long snake_case
 /// name.
@@ -35,8 +15,7 @@ fn is_test(name: &str) -> bool {
 
 #[test]
 fn every_test_and_scenario_in_the_docs_exists() {
-    let mut source = String::new();
-    sources(&root(), &mut source);
+    let source = sources(&root());
     let page = "docs/dev/requirements.md";
     let text = fs::read_to_string(root().join(page)).unwrap();
 
@@ -153,7 +132,7 @@ fn every_file_that_the_docs_name_exists() {
 fn every_pointer_in_a_message_leads_to_the_manual() {
     let mut source = String::new();
     for directory in ["cli/src", "node/src", "status/src"] {
-        sources(&root().join(directory), &mut source);
+        source.push_str(&sources(&root().join(directory)));
     }
 
     let calls: Vec<_> = ["manual::page(", "manual::section("]
@@ -176,19 +155,5 @@ fn every_pointer_in_a_message_leads_to_the_manual() {
                 "{name} has no section {heading:?}"
             );
         }
-    }
-}
-
-#[test]
-fn every_mutant_in_the_audit_guide_exists() {
-    let source = fs::read_to_string(root().join("rules/src/mutant.rs")).unwrap();
-    let words: BTreeSet<_> = source.split(|c: char| !c.is_alphanumeric()).collect();
-
-    let guide = fs::read_to_string(root().join("docs/dev/audit-guide.md")).unwrap();
-    let last_cells = guide.lines().filter_map(|line| line.rsplit('|').nth(1));
-    let mutants: Vec<_> = last_cells.flat_map(|cell| between(cell, '`')).collect();
-    assert!(!mutants.is_empty());
-    for mutant in mutants {
-        assert!(words.contains(mutant), "there is no mutant {mutant}");
     }
 }

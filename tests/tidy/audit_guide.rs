@@ -1,0 +1,76 @@
+//! Checks the audit guide against the code that it lists.
+
+use std::fs;
+
+use crate::source::{between, root, sources};
+
+fn guide() -> String {
+    fs::read_to_string(root().join("docs/dev/audit-guide.md")).unwrap()
+}
+
+/// Returns the source code of every file and module that `text` names.
+fn listed_code(text: &str) -> String {
+    let mut code = String::new();
+    for name in between(text, '`').filter(|name| name.contains("/src/")) {
+        let path = root().join(name);
+        assert!(path.exists(), "{name} does not exist");
+        code.push_str(&sources(&path));
+
+        let module_root = path.with_extension("rs");
+        if path.is_dir() && module_root.exists() {
+            code.push_str(&sources(&module_root));
+        }
+    }
+    code
+}
+
+#[test]
+fn the_code_of_each_claim_contains_its_mutants() {
+    let guide = guide();
+    let claims: Vec<_> = guide.lines().filter(|line| line.ends_with("` |")).collect();
+    assert!(!claims.is_empty());
+
+    for claim in claims {
+        let code = listed_code(claim);
+        for mutant in between(claim.rsplit('|').nth(1).unwrap(), '`') {
+            assert!(
+                code.contains(&format!("(Mutant::{mutant})")),
+                "{mutant} is not in the code of {claim}"
+            );
+        }
+    }
+}
+
+#[test]
+fn every_mutant_hook_in_the_listed_code_can_be_skipped() {
+    let code = listed_code(&guide());
+    let lines: Vec<_> = code.lines().collect();
+    assert!(code.contains("mutant::active("));
+
+    for (index, line) in lines.iter().enumerate() {
+        if !line.contains("mutant::active(") {
+            continue;
+        }
+
+        let indent = line.strip_suffix(line.trim_start()).unwrap();
+        let end = format!("{indent}}}");
+        let following = lines.iter().skip(index);
+        let last_line = following
+            .clone()
+            .find(|line| line.starts_with(&end))
+            .unwrap();
+
+        // An alternative in the condition would also apply to a release, unless it is a mutant.
+        let statement: String = following
+            .take_while(|line| *line != last_line)
+            .copied()
+            .collect();
+        let has_alternative = statement.replace("|| mutant::active(", "").contains(" || ");
+        assert!(
+            line.trim_start().starts_with("if mutant::active(")
+                && *last_line == end
+                && !has_alternative,
+            "write this hook as a separate `if` statement without `else`: {line}"
+        );
+    }
+}
