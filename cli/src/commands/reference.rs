@@ -27,7 +27,10 @@ fn cli_reference_is_up_to_date() {
 
     let mut blocks = vec![INTRODUCTION.to_owned()];
     describe_command(&root, &mut blocks);
-    assert_up_to_date("cli.md", &format!("{}\n", blocks.join("\n\n")));
+    assert_up_to_date(
+        "docs/reference/cli.md",
+        &format!("{}\n", blocks.join("\n\n")),
+    );
 }
 
 /// Appends the Markdown blocks for a command, followed by those for its visible subcommands.

@@ -1,4 +1,4 @@
-//! Keeps the generated reference pages in `docs/` in sync with their sources.
+//! Keeps generated files, such as the reference pages, in sync with their sources.
 
 use std::path::Path;
 use std::{env, fs};
@@ -6,7 +6,7 @@ use std::{env, fs};
 /// `make reference` sets this variable to rewrite the pages instead of checking them.
 const REWRITE: &str = "QUORATE_REWRITE_REFERENCE";
 
-/// Checks that the page `docs/<name>` contains exactly the generated text.
+/// Checks that a file, named from the repository's root, contains exactly the generated text.
 ///
 /// # Panics
 /// Panics if the page is out of date, or can't be read or rewritten.
@@ -16,7 +16,7 @@ const REWRITE: &str = "QUORATE_REWRITE_REFERENCE";
 )]
 pub fn assert_up_to_date(name: &str, generated: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs/reference")
+        .join("../..")
         .join(name);
     if env::var_os(REWRITE).is_some() {
         fs::write(path, generated).unwrap();
@@ -24,8 +24,7 @@ pub fn assert_up_to_date(name: &str, generated: &str) {
     }
 
     let stored = fs::read_to_string(path).unwrap();
-    let advice =
-        format!("docs/reference/{name} is out of date; run `make reference` to regenerate it");
+    let advice = format!("{name} is out of date; run `make reference` to regenerate it");
 
     // Compare line by line first, so that a failure shows the difference rather than both pages.
     for (stored_line, generated_line) in stored.lines().zip(generated.lines()) {

@@ -23,7 +23,10 @@ This page describes every node setting. It is also available as an
 
 #[test]
 fn configuration_reference_is_up_to_date() {
-    assert_up_to_date("configuration.md", &Reference::generate().page());
+    assert_up_to_date(
+        "docs/reference/configuration.md",
+        &Reference::generate().page(),
+    );
 }
 
 #[test]

@@ -68,20 +68,55 @@ fn refused(refusal: Refusal) -> Reply {
 }
 
 #[tokio::test]
-async fn every_refusal_and_failure_has_its_status_and_its_text() {
-    for (reply, status, reason, text) in rows() {
+async fn every_refusal_and_failure_has_its_status_and_reason() {
+    for (reply, status, reason) in rows() {
         let response = reply.to_http();
-        assert_eq!(response.status(), status, "{text}");
+        assert_eq!(response.status(), status, "{reason}");
         assert_eq!(response.headers()[header::CONTENT_TYPE], "application/json");
-        assert_eq!(message(&reply).await, text);
-        assert_eq!(reply.reason(), Some(reason), "{text}");
+        assert_eq!(reply.reason(), Some(reason), "{reason}");
 
         let overloaded = matches!(reply, Reply::Failed(Failed::Overloaded(_)));
         assert_eq!(
             response.headers().contains_key(header::RETRY_AFTER),
             overloaded,
-            "{text}"
+            "{reason}"
         );
+    }
+}
+
+async fn all_messages() -> String {
+    let mut messages = String::new();
+    for (reply, _, reason) in rows() {
+        messages.push_str(&format!("{reason}: {}\n", message(&reply).await));
+    }
+    messages
+}
+
+/// After changing a message, run `make reference` and review the diff.
+#[tokio::test]
+async fn the_message_reference_is_up_to_date() {
+    test_kit::reference::assert_up_to_date(
+        "node/src/request/reply/tests/messages.txt",
+        &all_messages().await,
+    );
+}
+
+/// Other programs recognize these phrases, so regenerating the messages must not change them.
+#[tokio::test]
+async fn refusals_keep_the_phrases_of_octez_signer() {
+    let messages = all_messages().await;
+    for beginning in [
+        "unknown_key: no keys for the source contract",
+        "not_authenticated: missing authentication signature field",
+        "bad_authentication: invalid authentication signature",
+        "kind_not_allowed: magic byte 0x11 not allowed",
+        "operation_not_allowed: magic byte 0x03 not allowed",
+        "not_bls_key: Request to prove possession is not allowed",
+        "below_watermark: attestation level 10 below high watermark 12",
+        "below_watermark: attestation level 10 and round 0 not above high watermark (10,1)",
+        "conflict: attestation level 10 and round 0 already signed with different data",
+    ] {
+        assert!(messages.contains(beginning), "{beginning}");
     }
 }
 
@@ -136,11 +171,11 @@ fn no_status_means_both_a_refusal_and_a_failure_p4() {
     let refused = [400, 401, 403, 404, 409, 413];
     let failed = [500, 502];
 
-    for (reply, status, _, text) in rows() {
+    for (reply, status, reason) in rows() {
         match reply {
-            Reply::Refused(_) => assert!(refused.contains(&status), "{text}"),
-            Reply::Failed(_) => assert!(failed.contains(&status), "{text}"),
-            Reply::Signed { .. } | Reply::Proven { .. } => panic!("{text}"),
+            Reply::Refused(_) => assert!(refused.contains(&status), "{reason}"),
+            Reply::Failed(_) => assert!(failed.contains(&status), "{reason}"),
+            Reply::Signed { .. } | Reply::Proven { .. } => panic!("{reason}"),
         }
     }
 }
@@ -152,7 +187,7 @@ fn an_encoded_reply_keeps_its_type_r21() {
         replayed: true,
     };
 
-    for (reply, ..) in rows().into_iter().chain([(signed, 200, "", "")]) {
+    for (reply, ..) in rows().into_iter().chain([(signed, 200, "")]) {
         let bytes = raft_store::codec::encode(&reply).unwrap();
         assert_eq!(raft_store::codec::decode::<Reply>(&bytes).unwrap(), reply);
     }

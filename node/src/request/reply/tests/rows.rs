@@ -4,8 +4,9 @@ use rules::NodeId;
 
 use super::*;
 
-/// A reply, followed by its expected HTTP status, reason label and message.
-type Row = (Reply, u16, &'static str, &'static str);
+/// A reply, followed by its expected HTTP status and reason label. Its message is in
+/// `messages.txt`.
+type Row = (Reply, u16, &'static str);
 
 pub(crate) fn rows() -> Vec<Row> {
     [
@@ -19,30 +20,14 @@ pub(crate) fn rows() -> Vec<Row> {
 }
 
 fn by_bakers() -> Vec<Row> {
-    let row = |is_same_round, text| {
-        (
-            refused(Refusal::OtherBaker {
-                level_round: at(10, 0),
-                is_same_round,
-            }),
-            409,
-            "other_baker",
-            text,
-        )
+    let row = |is_same_round| {
+        let refusal = Refusal::OtherBaker {
+            level_round: at(10, 0),
+            is_same_round,
+        };
+        (refused(refusal), 409, "other_baker")
     };
-    vec![
-        row(
-            true,
-            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb went to \
-             your other baker; no action is needed",
-        ),
-        row(
-            false,
-            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is too \
-             late: your other baker is already at a later round or level; if this keeps happening, \
-             check this baker's octez-node",
-        ),
-    ]
+    vec![row(true), row(false)]
 }
 
 fn by_policy() -> Vec<Row> {
@@ -53,96 +38,46 @@ fn by_policy() -> Vec<Row> {
             }),
             400,
             "malformed",
-            "unknown layout",
         ),
-        (
-            refused(Refusal::UnknownKey),
-            404,
-            "unknown_key",
-            "no keys for the source contract tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it is not \
-             enrolled; see `quorate key list`, or enroll it with `quorate key enroll`",
-        ),
-        (
-            refused(Refusal::NotAuthenticated),
-            401,
-            "not_authenticated",
-            "missing authentication signature field: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             accepts only requests signed by an authorized key; the baker's wallet must contain \
-             one of the keys listed by `GET /authorized_keys`",
-        ),
+        (refused(Refusal::UnknownKey), 404, "unknown_key"),
+        (refused(Refusal::NotAuthenticated), 401, "not_authenticated"),
         (
             refused(Refusal::BadAuthentication),
             403,
             "bad_authentication",
-            "invalid authentication signature: this request was not signed by an authorized key of \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; to authorize the client's key, run `quorate key \
-             edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
-        (
-            refused(Refusal::NoAuthorizedKeys),
-            403,
-            "plain_http",
-            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb has no authorized keys, so it is not served \
-             over plain HTTP; add one with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             --help`, or configure `[signer.tls]`",
-        ),
+        (refused(Refusal::NoAuthorizedKeys), 403, "plain_http"),
         (
             refused(Refusal::VersionNotSupported { version: 1 }),
             400,
             "unsupported_version",
-            "signature version 1 is not supported for tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: tz4 \
-             needs version 2 or later; use an Octez release for protocol 023 or later",
         ),
-        (
-            refused(Refusal::CompanionKey),
-            403,
-            "companion_key",
-            "not allowed: tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a companion key and signs only \
-             tz4 attestations; change its role with `quorate key edit \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
-        ),
+        (refused(Refusal::CompanionKey), 403, "companion_key"),
         (
             refused(Refusal::NoFirstLevel { chain: mainnet() }),
             403,
             "no_first_level",
-            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it \
-             has no first level; set the first level that the key may sign with `quorate key edit \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
     ]
 }
 
 fn by_rules() -> Vec<Row> {
     vec![
-        (
-            refused(Refusal::Disabled),
-            409,
-            "disabled",
-            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is disabled; run `quorate key enable \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb` to sign with it again",
-        ),
+        (refused(Refusal::Disabled), 409, "disabled"),
         (
             refused(Refusal::ChainNotAllowed { chain: mainnet() }),
             403,
             "chain_not_allowed",
-            "chain NetXdQprcVkpaWU not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb; to \
-             allow it, choose a level above any that the key has signed on that chain and run \
-             `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::TooManyChains { limit: 4096 }),
             403,
             "too_many_chains",
-            "chain not allowed for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: it already has \
-             watermarks on the maximum of 4096 chains; list the chains that it needs with `quorate \
-             key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::KindNotAllowed { kind: Kind::Block }),
             403,
             "kind_not_allowed",
-            "magic byte 0x11 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
-             blocks; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::KindNotAllowed {
@@ -150,9 +85,6 @@ fn by_rules() -> Vec<Row> {
             }),
             403,
             "kind_not_allowed",
-            "magic byte 0x12 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
-             preattestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             --help`",
         ),
         (
             refused(Refusal::KindNotAllowed {
@@ -160,9 +92,6 @@ fn by_rules() -> Vec<Row> {
             }),
             403,
             "kind_not_allowed",
-            "magic byte 0x13 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
-             attestations; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             --help`",
         ),
         (
             refused(Refusal::OperationNotAllowed {
@@ -170,9 +99,6 @@ fn by_rules() -> Vec<Row> {
             }),
             403,
             "operation_not_allowed",
-            "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not sign \
-             drain_delegate operations; allow it with `quorate key edit \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb --help`",
         ),
         (
             refused(Refusal::BallotNotAllowed {
@@ -180,17 +106,8 @@ fn by_rules() -> Vec<Row> {
             }),
             403,
             "ballot_not_allowed",
-            "magic byte 0x03 not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb may not cast a \
-             yay ballot; allow it with `quorate key edit tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             --help`",
         ),
-        (
-            refused(Refusal::NotBlsKey),
-            403,
-            "not_bls_key",
-            "Request to prove possession is not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb \
-             is not a BLS key",
-        ),
+        (refused(Refusal::NotBlsKey), 403, "not_bls_key"),
     ]
 }
 
@@ -203,10 +120,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "below_first_level",
-            "attestation level 10 below high watermark 12: key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb starts signing on NetXdQprcVkpaWU at level 12, \
-             because another signer may have signed earlier levels; wait until the chain reaches \
-             that level",
         ),
         (
             refused(Refusal::BelowWatermark {
@@ -215,9 +128,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "below_watermark",
-            "attestation level 10 below high watermark 12 for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; either another baker is \
-             using this key, or this baker is behind",
         ),
         (
             refused(Refusal::BelowWatermark {
@@ -226,9 +136,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "below_watermark",
-            "attestation level 10 and round 0 not above high watermark (10,1) for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; either another baker is \
-             using this key, or this baker is behind",
         ),
         (
             refused(Refusal::Overtaken {
@@ -237,9 +144,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "overtaken",
-            "attestation level 10 below high watermark 11 for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: a later message was granted \
-             while this one was being signed",
         ),
         (
             refused(Refusal::Conflict {
@@ -247,9 +151,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "conflict",
-            "attestation level 10 and round 0 already signed with different data for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU; either another baker is \
-             using this key, or this baker restarted and built a new message",
         ),
         (
             refused(Refusal::Closed {
@@ -257,9 +158,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "closed",
-            "attestation level 10 and round 0 not above high watermark (10,0) for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: this level and round are \
-             closed because another signer may have signed them; see `quorate key list`",
         ),
         (
             refused(Refusal::TooFarAhead {
@@ -269,26 +167,9 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "too_far_ahead",
-            "attestation level 9000 too far above high watermark 10 for key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: the watermark can advance by \
-             at most 1000 levels at a time; if the chain has really reached this level, see \
-             `quorate watermarks raise --help`",
         ),
-        (
-            refused(Refusal::SharedKey),
-            403,
-            "operation_not_allowed",
-            "not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a threshold key and signs \
-             only blocks, preattestations and attestations; sign operations with your manager key",
-        ),
-        (
-            refused(Refusal::NotFromBaker),
-            403,
-            "bad_authentication",
-            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is a \
-             threshold key and accepts only the authorized keys that each node trusts locally; run \
-             `quorate key check`",
-        ),
+        (refused(Refusal::SharedKey), 403, "operation_not_allowed"),
+        (refused(Refusal::NotFromBaker), 403, "bad_authentication"),
         (
             refused(Refusal::AboveHead {
                 requested: at(900, 0),
@@ -296,9 +177,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "above_head",
-            "attestation level 900 is far above the head of NetXdQprcVkpaWU (level 500), so key \
-             tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb will not sign it; check your baker and the \
-             `octez_node` setting in node.toml",
         ),
         (
             refused(Refusal::BelowHead {
@@ -307,9 +185,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "below_head",
-            "attestation level 497 is too far below the head of NetXdQprcVkpaWU (level 500), so \
-             key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb will not sign it; either this baker is \
-             behind, or the `octez_node` in node.toml reports a wrong head",
         ),
         (
             refused(Refusal::NeverGranted {
@@ -317,7 +192,6 @@ fn by_watermark() -> Vec<Row> {
             }),
             409,
             "never_granted",
-            "key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: level 10 round 0 was never granted",
         ),
     ]
 }
@@ -328,14 +202,8 @@ fn failures() -> Vec<Row> {
             Failed::NoLeader { waited_ms: 1200 }.into(),
             502,
             "no_leader",
-            "no leader after 1200 ms; try again, and check the nodes with `quorate cluster status`",
         ),
-        (
-            Failed::NoLeader { waited_ms: 0 }.into(),
-            502,
-            "no_leader",
-            "no leader; try again, and check the nodes with `quorate cluster status`",
-        ),
+        (Failed::NoLeader { waited_ms: 0 }.into(), 502, "no_leader"),
         (
             Failed::NotLeader {
                 leader: Some(NodeId(2)),
@@ -343,14 +211,8 @@ fn failures() -> Vec<Row> {
             .into(),
             502,
             "not_leader",
-            "node 2 is the leader, not this one; try again",
         ),
-        (
-            Failed::NotLeader { leader: None }.into(),
-            502,
-            "not_leader",
-            "this node is not the leader, and no leader is known; try again",
-        ),
+        (Failed::NotLeader { leader: None }.into(), 502, "not_leader"),
         (
             Failed::StatesDiffer {
                 node: NodeId(3),
@@ -359,16 +221,8 @@ fn failures() -> Vec<Row> {
             .into(),
             502,
             "states_differ",
-            "node 3 and the leader have different states at log entry 9; start the remaining nodes \
-             so that a majority can determine which is correct",
         ),
-        (
-            Failed::TimedOut.into(),
-            502,
-            "timeout",
-            "timed out waiting for a quorum or the keystore; the message may have been signed, but \
-             it is safe to retry",
-        ),
+        (Failed::TimedOut.into(), 502, "timeout"),
         (
             Failed::Stopped {
                 reason: "the log could not be fsynced".to_owned(),
@@ -376,22 +230,9 @@ fn failures() -> Vec<Row> {
             .into(),
             502,
             "stopped",
-            "this node has stopped: the log could not be fsynced; use another node",
         ),
-        (
-            cannot_sign("no secret key", false),
-            500,
-            "cannot_sign",
-            "node 3 is the leader but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: \
-             no secret key; run `quorate key check`",
-        ),
-        (
-            cannot_sign("the token is gone", true),
-            502,
-            "cannot_sign",
-            "node 3 is the leader but cannot sign with key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb: \
-             the token is gone; try again",
-        ),
+        (cannot_sign("no secret key", false), 500, "cannot_sign"),
+        (cannot_sign("the token is gone", true), 502, "cannot_sign"),
         (
             Failed::Overloaded(AdmissionError {
                 limit: 64,
@@ -400,7 +241,6 @@ fn failures() -> Vec<Row> {
             .into(),
             502,
             "overloaded",
-            "overloaded: 64 requests for this key in progress; try again later",
         ),
         (
             Failed::Overloaded(AdmissionError {
@@ -410,7 +250,6 @@ fn failures() -> Vec<Row> {
             .into(),
             502,
             "overloaded",
-            "overloaded: 256 requests in progress; try again later",
         ),
         (
             Failed::Internal {
@@ -419,8 +258,6 @@ fn failures() -> Vec<Row> {
             .into(),
             500,
             "internal_error",
-            "internal error in the sign path; the message may have been signed, but it is safe to \
-             retry",
         ),
     ]
 }
