@@ -13,6 +13,15 @@ use crate::real::world::World;
 /// A trend needs at least this many samples in each quarter of the run.
 const QUARTER_MIN: usize = 3;
 
+/// Each level adds about 6.4 log entries, half of them refusals. At that rate, the buffers fill as
+/// follows:
+///
+/// | What grows | Limit | Estimated levels until full |
+/// |---|---|---|
+/// | Recent state hashes | 4,096 entries | 640 |
+/// | Entry cache | 1 MiB of encoded entries | 2,000 |
+/// | Retained log, on disk | 20,000 entries behind the snapshot | 3,500 |
+/// | The log's memtable | 4 MiB, after which it is flushed | 6,000 (ten hours) |
 pub(super) const RESOURCES: [Resource; 3] = [
     Resource {
         name: "Anonymous memory (KiB)",

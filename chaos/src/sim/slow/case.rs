@@ -83,7 +83,9 @@ impl Case {
         };
 
         let (features, script) = match seed {
+            // The round trip on the leader's uplink rises to 1 s.
             CONGESTED_LEADER => (files, Script::Fixed(vec![congestion])),
+            // The standby's fsyncs take 0.4 s, and then the leader's device is unplugged.
             2 => (
                 devices,
                 Script::Fixed(vec![
@@ -91,6 +93,8 @@ impl Case {
                     unplug(Leader).after_seconds(18),
                 ]),
             ),
+            // The standby's fsyncs take 0.7 s (devices) or 1 s (key files), and then the leader is
+            // killed.
             3 => (
                 devices,
                 Script::Fixed(vec![slow_disk(Standby, 700), kill_leader]),
@@ -99,7 +103,8 @@ impl Case {
                 files,
                 Script::Fixed(vec![slow_disk(Standby, 1_000), kill_leader]),
             ),
-            // An idle device is checked only every 30 seconds.
+            // The only node that can sign has 0.7 s fsyncs. An idle device is checked only every 30
+            // seconds.
             5 => (
                 devices,
                 Script::Fixed(vec![
@@ -107,6 +112,7 @@ impl Case {
                     slow_disk(Leader, 700).after_seconds(36),
                 ]),
             ),
+            // All disks have 1 s fsyncs.
             6 => (
                 files,
                 Script::Fixed(
@@ -115,10 +121,12 @@ impl Case {
                         .into(),
                 ),
             ),
+            // Both devices take 1.6 s, which leaves no time for a companion key.
             BOTH_DEVICES_SLOW => (
                 devices,
                 Script::Fixed(vec![slow_device(Leader), slow_device(Standby)]),
             ),
+            // A standby with 60 ms fsyncs must still take its turn as leader.
             8 => (
                 Features {
                     turn_ms: Some(10_000),
@@ -126,7 +134,11 @@ impl Case {
                 },
                 Script::StandbyRotates(slow_disk(Standby, 60)),
             ),
+            // Two devices hold different keys, and the baker switches keys every five levels. Each
+            // switch may cost one level.
             9 => (with_defaults(Keystore::DevicePerKey), Script::AlternateKeys),
+            // The leader is killed 20 times, with fsyncs of 10, 17 or 25 ms. Each failover must
+            // take one term, and at most 250 ms with 10 ms fsyncs.
             10 => (
                 files,
                 Script::KillLeaders {
@@ -148,6 +160,7 @@ impl Case {
                     limit: LEVEL_TIME,
                 },
             ),
+            // Both devices take 1.15 s, and the round trip on the leader's uplink rises to 480 ms.
             SLOW_DEVICE_AND_LINK => (
                 devices,
                 Script::Fixed(vec![Fault {
@@ -155,6 +168,8 @@ impl Case {
                     ..congestion
                 }]),
             ),
+            // The leader's device refuses to sign for a minute, and must then return to service by
+            // itself.
             14 => (
                 devices,
                 Script::Fixed(vec![Fault {
@@ -162,6 +177,8 @@ impl Case {
                     ..unplug(Leader)
                 }]),
             ),
+            // Two bakers without a companion key send overlapping requests for a `recorded` key,
+            // and the only remaining follower has 0.9 s fsyncs.
             TWO_BAKERS_ON_SLOW_DISK => (
                 Features {
                     redundant_bakers: true,
@@ -170,11 +187,15 @@ impl Case {
                 },
                 Script::Fixed(vec![slow_disk(Standby, 900), kill_leader]),
             ),
+            // The load balancer's first node has 350 ms round trips, so it still passes its health
+            // checks.
             DISTANT_FIRST_NODE => (files, Script::Fixed(vec![Fault::slow(Leader, Uplink, 350)])),
+            // The same node gets CPU time only every 0.8 s.
             STARVED_FIRST_NODE => (
                 files,
                 Script::Fixed(vec![Fault::intermittent(Leader, Cpu, 800, 2)]),
             ),
+            // Each disk in turn stalls for 1.4 s.
             18 => {
                 let stalls = |node| Fault::intermittent(node, Disk, 1_400, 4_900).after_seconds(2);
                 (
@@ -182,10 +203,12 @@ impl Case {
                     Script::Fixed([Leader, Standby, Third].map(stalls).into()),
                 )
             }
+            // The link between the two nodes with devices flaps.
             19 => {
                 let flapping = Fault::intermittent(Leader, LinkTo(Standby), 2_500, 1_000);
                 (devices, Script::Fixed(vec![flapping]))
             }
+            // The only node that can sign has 1.3 s fsyncs, which count as a stall.
             20 => (
                 devices,
                 Script::Fixed(vec![
