@@ -9,6 +9,7 @@
 pub mod admin;
 pub mod admission;
 pub mod api;
+pub mod chain_monitor;
 pub mod cluster;
 pub mod config;
 pub mod exit;
@@ -26,4 +27,3 @@ pub mod peers;
 pub mod request;
 pub mod run;
 pub mod sign;
-pub mod witness;

@@ -13,7 +13,7 @@ use super::damage::{failed_start, finding};
 use crate::cluster::power::wait_for_metric;
 use crate::compatibility::builds::release_build;
 use crate::compatibility::rolling::{restart, shut_down};
-use crate::status::witness::bakery::Bakery;
+use crate::status::chain_monitor::bakery::Bakery;
 use crate::support::world::{CHAIN, Outcome, World, attestation, level_round};
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use status::Status;
 use test_kit::octez_node::Fault;
 use tezos::{Curve, Kind};
 
-use crate::status::witness::bakery::Bakery;
+use crate::status::chain_monitor::bakery::Bakery;
 use crate::support::world::{CHAIN, Outcome, attestation, level_round};
 
 pub(crate) const APPLY: &str = "key apply $FILE";

@@ -273,7 +273,7 @@ async fn check_json_identifies_cluster_and_local_problems_by_code() {
     assert!(report["passed"][0].is_string(), "{json}");
 
     // This cluster has no octez-node, which fails the check, and no alerting, which is only a note.
-    // The tests in `witness::situations` cover clusters that pass.
+    // The tests in `chain_monitor::situations` cover clusters that pass.
     assert_eq!(json["ok"], false, "{json}");
     let findings = report["findings"].as_array().unwrap();
     for (code, fails) in [("not_watched", true), ("no_alert", false)] {

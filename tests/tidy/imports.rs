@@ -26,7 +26,7 @@ const NODE_LAYERS: [&str; 21] = [
     "ops",
     "facts",
     "api",
-    "witness",
+    "chain_monitor",
     "sign",
     "cluster",
     "http",

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use node::chain_monitor::Mempool;
 use node::octez_node::mempool::MempoolPreattestation;
-use node::witness::Mempool;
 use parking_lot::Mutex;
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};

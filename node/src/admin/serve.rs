@@ -239,7 +239,7 @@ async fn propose(
             let is_from_keys_file = context.is_some_and(|context| context.intent.is_from_keys_file);
             admin
                 .observer
-                .witness
+                .chain_monitor
                 .note_command(&command, is_from_keys_file);
             // The command has taken effect either way. A failed save is logged when it's retried.
             admin.observer.save_records().ok();

@@ -9,13 +9,13 @@ use status::{Delegate, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
-use crate::hello::WitnessRecords;
+use crate::hello::ChainMonitorRecords;
 use crate::hello::tally::{MissedAttestations, Tally};
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
     pub(super) fn enrolled_keys(&self, now_s: u64) -> BTreeMap<PublicKeyHash, KeyFacts> {
-        let records = self.witness.records();
+        let records = self.chain_monitor.records();
         let Some(state) = self.cluster.replica().map(|replica| replica.state()) else {
             return BTreeMap::new();
         };
@@ -36,7 +36,7 @@ impl Observer {
 
 struct Sources<'a> {
     state: &'a StateRef<'a>,
-    records: &'a WitnessRecords,
+    records: &'a ChainMonitorRecords,
     now_s: u64,
     /// The age at which a response from octez-node is ignored. Polls are a minute apart, so two and
     /// a half minutes allow for one that fails.

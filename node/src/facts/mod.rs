@@ -40,6 +40,7 @@ use self::record_files::RecordFiles;
 use self::remembered_nodes::RememberedNodes;
 pub use self::remembered_nodes::{NodeNames, load_names};
 pub use self::roster::{Roster, RosterKey, RosterNode};
+use crate::chain_monitor::ChainMonitor;
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
 use crate::keys::Keyring;
@@ -47,7 +48,6 @@ use crate::log_limiter::LogLimiter;
 use crate::metrics::{Faults, Metrics};
 use crate::peers::peer_table::PeerState;
 use crate::peers::transport::{CallError, FailureKind};
-use crate::witness::Witness;
 
 /// Gathers facts from the node's components, and exchanges diagnostics with its peers.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub(crate) struct Observer {
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) faults: Faults,
-    pub(crate) witness: Witness,
+    pub(crate) chain_monitor: ChainMonitor,
     pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
     record_files: Mutex<RecordFiles>,
     remembered: Mutex<RememberedNodes>,
@@ -75,11 +75,11 @@ impl Observer {
             diagnostics::DiagnosticsState::load(&config.data_dir, cluster.data_dir().fingerprint());
 
         let record_files = RecordFiles::load(&config.data_dir);
-        let witness = Witness::default();
+        let chain_monitor = ChainMonitor::default();
         if let ClusterState::Bound(binding) = cluster.data_dir().identity().cluster() {
-            witness.merge(record_files.records_of(binding.cluster_id));
+            chain_monitor.merge(record_files.records_of(binding.cluster_id));
         }
-        let source = witness.clone();
+        let source = chain_monitor.clone();
         cluster.set_stop_record_source(Box::new(move |keys| source.stop_records(keys)));
 
         Arc::new(Self {
@@ -88,7 +88,7 @@ impl Observer {
             keyring,
             metrics,
             faults: Faults::default(),
-            witness,
+            chain_monitor,
             record_files: Mutex::new(record_files),
             remembered: Mutex::new(RememberedNodes::load(&config.data_dir)),
             file_check_lock: Arc::default(),
@@ -106,7 +106,7 @@ impl Observer {
             self.sync_threshold_keys(&view);
             self.publish_diagnostics(&view);
             self.remember_nodes(&view, NodeNames::new());
-            self.exchange_witness_records(&view, batch_number);
+            self.exchange_monitor_records(&view, batch_number);
             if let Err(error) = self.save_records()
                 && failure_log.try_acquire()
             {
@@ -116,7 +116,7 @@ impl Observer {
             // A finding is saved at once, because it exists nowhere else yet.
             tokio::select! {
                 biased;
-                () = self.witness.wait_for_finding() => {}
+                () = self.chain_monitor.wait_for_finding() => {}
                 () = self.cluster.ticker().next(self.config.times.hello_interval) => {}
             }
         }

@@ -12,7 +12,7 @@ use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
 use super::{load, store};
-use crate::hello::WitnessRecords;
+use crate::hello::ChainMonitorRecords;
 
 /// The proofs behind the current alarms.
 const FINDINGS_FILE: &str = "other-signers.json";
@@ -49,23 +49,27 @@ impl RecordFiles {
     }
 
     /// Returns the stored records, unless they are left over from another cluster.
-    pub(super) fn records_of(&self, cluster: ClusterId) -> WitnessRecords {
+    pub(super) fn records_of(&self, cluster: ClusterId) -> ChainMonitorRecords {
         let stops = match &self.stops {
             Some(stops) if stops.cluster != cluster.to_string() => {
-                return WitnessRecords::default();
+                return ChainMonitorRecords::default();
             }
             Some(stops) => stops.keys.clone(),
             None => StopRecords::new(),
         };
-        WitnessRecords {
+        ChainMonitorRecords {
             findings: self.findings.clone(),
             stops,
-            ..WitnessRecords::default()
+            ..ChainMonitorRecords::default()
         }
     }
 
     /// Writes whatever has changed. After a failure, the next call tries again.
-    pub(super) fn save(&mut self, cluster: ClusterId, records: WitnessRecords) -> io::Result<()> {
+    pub(super) fn save(
+        &mut self,
+        cluster: ClusterId,
+        records: ChainMonitorRecords,
+    ) -> io::Result<()> {
         // The findings go first, so that another cluster's are gone before this one is named.
         if records.findings != self.findings {
             store(&self.dir.join(FINDINGS_FILE), &records.findings)?;
@@ -103,7 +107,7 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId([7; 16]);
     const FORMAT_1: &str = include_str!("stops-format-1.json");
 
-    fn records() -> WitnessRecords {
+    fn records() -> ChainMonitorRecords {
         let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
         let sighting = Sighting {
             position: LevelRound::new(Level::new(100).unwrap(), Round::ZERO),
@@ -113,9 +117,9 @@ mod tests {
         let mut record = StopRecord::default();
         record.note_command(&OperatorCommand::Disable { key, generation: 1 }, true);
         record.note_other_signer(4, ChainId::MAINNET, sighting);
-        WitnessRecords {
+        ChainMonitorRecords {
             stops: [(key, record)].into(),
-            ..WitnessRecords::default()
+            ..ChainMonitorRecords::default()
         }
     }
 

@@ -10,21 +10,26 @@ use tezos::PublicKeyHash;
 
 use super::Observer;
 use crate::cluster::View;
-use crate::hello::{WitnessRecords, WitnessReport, rotating_batch};
+use crate::hello::{ChainMonitorRecords, ChainMonitorReport, rotating_batch};
 
 impl Observer {
     /// Returns a node's chain monitor report. This node's own comes without its records.
-    fn report_of(&self, view: &View, id: NodeId) -> Option<WitnessReport> {
+    fn report_of(&self, view: &View, id: NodeId) -> Option<ChainMonitorReport> {
         if view.own_id != Some(id) {
-            return view.peers.get(&id)?.trusted_extensions()?.witness.clone();
+            return view
+                .peers
+                .get(&id)?
+                .trusted_extensions()?
+                .chain_monitor
+                .clone();
         }
 
         let unmonitored_reason = match self.config.octez_node {
-            Some(_) => self.witness.unmonitored_reason(),
+            Some(_) => self.chain_monitor.unmonitored_reason(),
             None => Some("the leader has no `octez_node` in node.toml".to_owned()),
         };
-        Some(WitnessReport {
-            records: WitnessRecords::default(),
+        Some(ChainMonitorReport {
+            records: ChainMonitorRecords::default(),
             blind: unmonitored_reason,
             has_heartbeat: self.config.heartbeat_url.is_some(),
         })
@@ -40,19 +45,19 @@ impl Observer {
     }
 
     /// Merges the peers' records into ours and publishes the next batch.
-    pub(super) fn exchange_witness_records(&self, view: &View, round: usize) {
+    pub(super) fn exchange_monitor_records(&self, view: &View, round: usize) {
         let Some((replica, own_id)) = self.cluster.replica().zip(view.own_id) else {
             return;
         };
 
         for report in view.peers.keys().filter_map(|id| self.report_of(view, *id)) {
-            self.witness.merge(report.records);
+            self.chain_monitor.merge(report.records);
         }
-        self.witness.expire_findings(&replica.state());
+        self.chain_monitor.expire_findings(&replica.state());
 
-        let all = self.witness.records();
-        let report = WitnessReport {
-            records: WitnessRecords {
+        let all = self.chain_monitor.records();
+        let report = ChainMonitorReport {
+            records: ChainMonitorRecords {
                 findings: batch(&all.findings, round),
                 tallies: batch(&all.tallies, round),
                 stops: batch(&all.stops, round),
@@ -60,7 +65,7 @@ impl Observer {
             ..self.report_of(view, own_id).unwrap_or_default()
         };
         self.cluster
-            .update_hello_extensions(|extensions| extensions.witness = Some(report));
+            .update_hello_extensions(|extensions| extensions.chain_monitor = Some(report));
     }
 
     /// Returns what the reachable nodes know about why these keys were disabled.
@@ -69,12 +74,12 @@ impl Observer {
     /// reach another node sooner than that, so this asks the peers directly.
     pub(crate) async fn gather_stop_records(&self, keys: &[PublicKeyHash]) -> StopRecords {
         for stops in self.cluster.stop_records_of_peers(keys).await {
-            self.witness.merge(WitnessRecords {
+            self.chain_monitor.merge(ChainMonitorRecords {
                 stops,
-                ..WitnessRecords::default()
+                ..ChainMonitorRecords::default()
             });
         }
-        self.witness.stop_records(keys)
+        self.chain_monitor.stop_records(keys)
     }
 
     /// Writes any changes to the findings and [stop records](rules::change::StopRecord) to disk.
@@ -85,7 +90,7 @@ impl Observer {
 
         // Read the records under the lock, so that an older copy can't overwrite a newer one.
         let mut files = lock_blocking(&self.record_files);
-        files.save(cluster, self.witness.records())
+        files.save(cluster, self.chain_monitor.records())
     }
 }
 

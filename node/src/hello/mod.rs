@@ -27,7 +27,8 @@ use tezos::PublicKeyHash;
 use tezos::sanitize::single_line;
 
 pub(crate) use self::payloads::{
-    Latency, SignatureRecord, SigningHistory, VerifiedAnnouncement, WitnessRecords, WitnessReport,
+    ChainMonitorRecords, ChainMonitorReport, Latency, SignatureRecord, SigningHistory,
+    VerifiedAnnouncement,
 };
 use crate::input::parse_untrusted_json;
 use crate::keys::device::FailedAttempt;
@@ -42,7 +43,7 @@ const BATCH_SIZE: usize = 32;
 pub(crate) enum Tag {
     /// The node's diagnostics.
     Note = 0,
-    Witness = 1,
+    ChainMonitor = 1,
     TrustedBoots = 2,
     Shares = 3,
     Padding = 4,
@@ -71,7 +72,7 @@ pub(crate) struct Extensions {
     /// Diagnostics that only the sender knows.
     pub(crate) diagnostics: Option<NodeDiagnostics>,
     /// The state of the sender's chain monitor.
-    pub(crate) witness: Option<WitnessReport>,
+    pub(crate) chain_monitor: Option<ChainMonitorReport>,
     /// The boot (run of the process) that the sender trusts for each node. Versions up to 0.4.0
     /// don't report them.
     pub(crate) trusted_boots: Option<BTreeMap<NodeId, Boot>>,
@@ -115,8 +116,8 @@ impl Extensions {
         if let Some(diagnostics) = &self.diagnostics {
             put(Tag::Note, serde_json::to_vec(diagnostics).ok());
         }
-        if let Some(report) = &self.witness {
-            put(Tag::Witness, serde_json::to_vec(report).ok());
+        if let Some(report) = &self.chain_monitor {
+            put(Tag::ChainMonitor, serde_json::to_vec(report).ok());
         }
         if let Some(boots) = &self.trusted_boots {
             put(Tag::TrustedBoots, codec::encode(boots).ok());
@@ -169,7 +170,7 @@ impl Extensions {
         };
         let extensions = Self {
             diagnostics: reader.read(Tag::Note, parse_untrusted_json),
-            witness: reader.read(Tag::Witness, parse_untrusted_json),
+            chain_monitor: reader.read(Tag::ChainMonitor, parse_untrusted_json),
             trusted_boots: reader.read(Tag::TrustedBoots, codec::decode),
             shares: reader.read(Tag::Shares, codec::decode).unwrap_or_default(),
             stuck: reader.contains(Tag::Stuck),

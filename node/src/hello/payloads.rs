@@ -29,8 +29,8 @@ pub(crate) struct Latency {
 /// The state of a node's chain monitor.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct WitnessReport {
-    pub(crate) records: WitnessRecords,
+pub(crate) struct ChainMonitorReport {
+    pub(crate) records: ChainMonitorRecords,
     /// Why the chain monitor is currently unable to detect another signer.
     pub(crate) blind: Option<String>,
     /// Whether monitoring pings are configured. Only versions up to 0.6.0 read this.
@@ -40,7 +40,7 @@ pub(crate) struct WitnessReport {
 /// What the chain monitor has found and counted for each key.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct WitnessRecords {
+pub(crate) struct ChainMonitorRecords {
     /// Evidence that another signer is using the key.
     pub(crate) findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
@@ -49,7 +49,7 @@ pub(crate) struct WitnessRecords {
     pub(crate) stops: StopRecords,
 }
 
-impl WitnessRecords {
+impl ChainMonitorRecords {
     /// Returns the number of pending denunciations for the baker of a key.
     pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
         self.tallies

@@ -22,7 +22,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         r#""trips_ms":{"2":40},"far":[],"#,
         r#""shared":{},"whole_keys":[],"retired":[],"extra_bakers":[]}"#,
     );
-    let witness =
+    let chain_monitor =
         r#"{"records":{"findings":{},"tallies":{}},"blind":"offline","has_heartbeat":true}"#;
     let binary = [
         (2, "017319f3d301020304040404040404040404040404040404"),
@@ -66,7 +66,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         (14, ""),
     ];
 
-    let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, witness.into())]);
+    let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, chain_monitor.into())]);
     encoded.extend(binary.map(|(tag, digits)| (tag, hex::decode(digits).unwrap())));
     encoded
 }
@@ -113,8 +113,8 @@ fn golden_values() -> Extensions {
             round_trips_ms: [(NodeId(2), 40)].into(),
             ..NodeDiagnostics::default()
         }),
-        witness: Some(WitnessReport {
-            records: WitnessRecords::default(),
+        chain_monitor: Some(ChainMonitorReport {
+            records: ChainMonitorRecords::default(),
             blind: Some("offline".to_owned()),
             has_heartbeat: true,
         }),
@@ -225,7 +225,7 @@ fn padding_and_unknown_tags_are_ignored() {
 fn a_malformed_extension_does_not_affect_the_others() {
     for tag in [
         Tag::Note,
-        Tag::Witness,
+        Tag::ChainMonitor,
         Tag::TrustedBoots,
         Tag::Shares,
         Tag::Announcements,

@@ -47,6 +47,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use crate::admin::{self, Admin};
+use crate::chain_monitor::OctezMempool;
 use crate::cluster::{Cluster, Setup};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
@@ -61,7 +62,6 @@ use crate::peers::tls_transport::TlsTransport;
 use crate::run::audit::{AuditFile, reopen_audit};
 use crate::run::power::PowerGauges;
 use crate::sign::chain_head::ChainHead;
-use crate::witness::OctezMempool;
 pub use capabilities::watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
@@ -370,17 +370,17 @@ async fn wait_and_drain(
 fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
     let config = &observer.config;
     let cluster = &observer.cluster;
-    let witness = &observer.witness;
+    let chain_monitor = &observer.chain_monitor;
     let head = ChainHead::default();
 
-    witness.register(&observer.metrics, cluster.clone());
+    chain_monitor.register(&observer.metrics, cluster.clone());
+    tasks.spawn(chain_monitor.clone().maintain_tallies(
+        cluster.clone(),
+        config.clone(),
+        head.clone(),
+    ));
     tasks.spawn(
-        witness
-            .clone()
-            .maintain_tallies(cluster.clone(), config.clone(), head.clone()),
-    );
-    tasks.spawn(
-        witness
+        chain_monitor
             .clone()
             .watch_announcements(cluster.clone(), config.times.clone()),
     );
@@ -398,7 +398,7 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
             cached_head: head.clone(),
         };
         tasks.spawn(
-            witness
+            chain_monitor
                 .clone()
                 .watch_mempool(cluster.clone(), mempool, times),
         );

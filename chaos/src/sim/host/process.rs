@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use node::chain_monitor::ChainMonitor;
 use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
@@ -10,7 +11,6 @@ use node::ops::health::{HealthFacts, Monitor};
 use node::peers::transport::Transport;
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::chain_head::ChainHead;
-use node::witness::Witness;
 use raft_store::audit::AuditSink;
 use raft_store::runtime;
 use rules::health::Power;
@@ -209,9 +209,9 @@ pub(super) async fn monitor_chain(cluster: Cluster, mempool: SimMempool, theme: 
         times.witness_interval = mempool::INTERVAL;
     }
 
-    let announcements = Witness::default().watch_announcements(cluster.clone(), times.clone());
+    let announcements = ChainMonitor::default().watch_announcements(cluster.clone(), times.clone());
     tokio::join!(
         announcements,
-        Witness::default().watch_mempool(cluster, mempool, times)
+        ChainMonitor::default().watch_mempool(cluster, mempool, times)
     );
 }

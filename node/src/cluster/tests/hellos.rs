@@ -18,7 +18,7 @@ use super::simulated::bootstrapped;
 use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
 use crate::cluster::hello_channel::HelloReply;
-use crate::hello::{Tag, WitnessReport};
+use crate::hello::{ChainMonitorReport, Tag};
 use crate::peers::transport::{
     CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
 };
@@ -139,20 +139,20 @@ async fn tapped_cluster() -> (BTreeMap<NodeId, Node>, Tap) {
 /// hello.
 async fn assert_update_arrives(nodes: &BTreeMap<NodeId, Node>, text: &str) {
     for id in [1, 2].map(NodeId) {
-        let report = WitnessReport {
+        let report = ChainMonitorReport {
             blind: Some(text.to_owned()),
-            ..WitnessReport::default()
+            ..ChainMonitorReport::default()
         };
         nodes[&id]
             .cluster
-            .update_hello_extensions(|extensions| extensions.witness = Some(report));
+            .update_hello_extensions(|extensions| extensions.chain_monitor = Some(report));
     }
     sleep(Duration::from_millis(650)).await;
 
     for (receiver, sender) in [(NodeId(1), NodeId(2)), (NodeId(2), NodeId(1))] {
         let report = nodes[&receiver].cluster.view().borrow().peers[&sender]
             .extensions
-            .witness
+            .chain_monitor
             .clone();
         assert_eq!(report.unwrap().blind.as_deref(), Some(text));
     }

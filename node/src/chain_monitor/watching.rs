@@ -25,9 +25,9 @@ use status::OtherSignerProof;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::Instant;
 
-use super::{Witness, rule};
+use super::{ChainMonitor, rule};
 use crate::cluster::{Cluster, after, verify_other_signer};
-use crate::config::{Times, WITNESS_POLLS_PER_MINUTE};
+use crate::config::{MONITOR_POLLS_PER_MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::MempoolPreattestation;
 use crate::sign::chain_head::ChainHead;
@@ -36,10 +36,10 @@ use crate::sign::chain_head::ChainHead;
 const UNSEEN_POLLS_MAX: u32 = 10;
 
 /// After this many intervals, any synced head must be newer than the start of monitoring.
-const HEAD_SETTLED_INTERVALS: u32 = 3 * WITNESS_POLLS_PER_MINUTE;
+const HEAD_SETTLED_INTERVALS: u32 = 3 * MONITOR_POLLS_PER_MINUTE;
 
 /// After this many intervals without a signature, a key is considered unused.
-const UNUSED_INTERVALS: u32 = 60 * WITNESS_POLLS_PER_MINUTE;
+const UNUSED_INTERVALS: u32 = 60 * MONITOR_POLLS_PER_MINUTE;
 
 /// Block timestamps are rounded to whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ impl Mempool for OctezMempool {
     }
 }
 
-impl Witness {
+impl ChainMonitor {
     /// Polls for other signers whenever this node is the leader, until aborted.
     pub async fn watch_mempool(self, cluster: Cluster, mempool: impl Mempool, times: Times) {
         let mut watches = BTreeMap::<PublicKeyHash, KeyWatch>::new();
@@ -352,7 +352,7 @@ impl KeyWatch {
         // Polling a key that is signing mainly tests the mempool: it should show our own message.
         let is_unused = self.quiet_intervals > UNUSED_INTERVALS;
         if is_signing || is_unused {
-            if self.intervals_since_slow_poll < WITNESS_POLLS_PER_MINUTE {
+            if self.intervals_since_slow_poll < MONITOR_POLLS_PER_MINUTE {
                 return None;
             }
             self.intervals_since_slow_poll = 0;

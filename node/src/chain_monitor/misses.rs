@@ -39,7 +39,7 @@ use crate::octez_node::OctezNode;
 /// How many blocks to search for new misses. This covers a minute on Mainnet.
 const SEARCH_DEPTH: usize = 12;
 
-/// How many witness intervals a key must be quiet before an extra check. This is just under two, so
+/// How many polling intervals a key must be quiet before an extra check. This is just under two, so
 /// that timer jitter can't postpone the check by a whole tick.
 const QUIET_INTERVALS: f64 = 1.9;
 

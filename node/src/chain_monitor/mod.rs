@@ -28,28 +28,28 @@ use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 use tokio::sync::Notify;
 
-use crate::hello::WitnessRecords;
+use crate::hello::ChainMonitorRecords;
 pub use watching::Mempool;
 pub(crate) use watching::OctezMempool;
 
 /// A shared handle to the chain monitor's state.
 #[derive(Clone, Debug, Default)]
-pub struct Witness {
+pub struct ChainMonitor {
     shared: Arc<Shared>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    records: Mutex<WitnessRecords>,
+    records: Mutex<ChainMonitorRecords>,
     new_finding: Notify,
     /// Why this node can't detect other signers, if it is the leader.
     unmonitored_reason: Mutex<Option<String>>,
     missed: metrics::MissCounter,
 }
 
-impl Witness {
+impl ChainMonitor {
     /// Returns a copy of the records.
-    pub(crate) fn records(&self) -> WitnessRecords {
+    pub(crate) fn records(&self) -> ChainMonitorRecords {
         self.shared.records.lock().clone()
     }
 
@@ -81,15 +81,15 @@ impl Witness {
     }
 
     fn add_finding(&self, key: PublicKeyHash, proof: OtherSignerProof) {
-        self.merge(WitnessRecords {
+        self.merge(ChainMonitorRecords {
             findings: [(key, proof)].into(),
-            ..WitnessRecords::default()
+            ..ChainMonitorRecords::default()
         });
         self.shared.new_finding.notify_one();
     }
 
     /// Adopts any newer records.
-    pub(crate) fn merge(&self, other: WitnessRecords) {
+    pub(crate) fn merge(&self, other: ChainMonitorRecords) {
         let mut own = self.shared.records.lock();
         for (key, record) in other.stops {
             own.stops.entry(key).or_default().merge(record);
@@ -116,7 +116,7 @@ impl Witness {
     /// Clears the alarms of keys that have been enabled again, and drops the findings whose alarm
     /// is over.
     pub(crate) fn expire_findings(&self, state: &State) {
-        let WitnessRecords {
+        let ChainMonitorRecords {
             findings, stops, ..
         } = &mut *self.shared.records.lock();
         for (hash, record) in stops.iter_mut() {

@@ -15,7 +15,7 @@ use rules::state::{EnrolledKey, KeyRole};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 use tokio::time::Instant;
 
-use super::Witness;
+use super::ChainMonitor;
 use super::misses::MissTracker;
 use super::poll::{CycleCache, KeyActivity, Poll, SharedResponses};
 use super::stall::StallDetector;
@@ -27,11 +27,11 @@ use crate::sign::chain_head::ChainHead;
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Witness {
+impl ChainMonitor {
     /// Updates the tallies whenever this node is the leader, until aborted.
     pub(crate) async fn maintain_tallies(self, cluster: Cluster, config: Config, head: ChainHead) {
         let mut counter = Counter {
-            witness: self,
+            chain_monitor: self,
             cluster: &cluster,
             config: &config,
             head,
@@ -62,7 +62,7 @@ impl Witness {
 }
 
 struct Counter<'a> {
-    witness: Witness,
+    chain_monitor: ChainMonitor,
     cluster: &'a Cluster,
     config: &'a Config,
     head: ChainHead,
@@ -199,7 +199,7 @@ impl<'a> Counter<'a> {
         let period = tally.period;
         let now_s = self.cluster.now().as_secs();
         let missed = tracker.check(node, tally, key, now_s).await;
-        self.witness.shared.missed.count(key.hash, missed);
+        self.chain_monitor.shared.missed.count(key.hash, missed);
 
         if poll.is_some() {
             tracker.finish_minute(tally);
@@ -229,7 +229,7 @@ impl<'a> Counter<'a> {
         };
 
         let known = self
-            .witness
+            .chain_monitor
             .shared
             .records
             .lock()
@@ -262,7 +262,7 @@ impl<'a> Counter<'a> {
         tally.version = tally.version.saturating_add(1);
 
         // A newer copy may have arrived from a peer while we were waiting for octez-node.
-        let tallies = &mut self.witness.shared.records.lock().tallies;
+        let tallies = &mut self.chain_monitor.shared.records.lock().tallies;
         if tallies
             .get(&hash)
             .is_none_or(|current| current.version <= tally.version)

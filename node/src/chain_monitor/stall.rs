@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::hello::tally::Tally;
 use crate::octez_node::OctezNode;
 
-/// A head that is unchanged for this many witness intervals has stalled. By default, that is
+/// A head that is unchanged for this many polling intervals has stalled. By default, that is
 /// 17.5 s, or about three levels.
 const STALL_INTERVALS: f64 = 3.5;
 

@@ -12,7 +12,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use tezos::PublicKeyHash;
 
-use super::Witness;
+use super::ChainMonitor;
 use crate::cluster::Cluster;
 use crate::metrics::Metrics;
 
@@ -29,32 +29,35 @@ impl MissCounter {
 }
 
 #[derive(Debug)]
-struct WitnessMetrics {
-    witness: Witness,
+struct ChainMonitorMetrics {
+    chain_monitor: ChainMonitor,
     cluster: Cluster,
 }
 
-impl Witness {
+impl ChainMonitor {
     pub(crate) fn register(&self, metrics: &Metrics, cluster: Cluster) {
-        metrics.register_collector(WitnessMetrics {
-            witness: self.clone(),
+        metrics.register_collector(ChainMonitorMetrics {
+            chain_monitor: self.clone(),
             cluster,
         });
     }
 }
 
-impl Collector for WitnessMetrics {
+impl Collector for ChainMonitorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self { witness, cluster } = self;
+        let Self {
+            chain_monitor,
+            cluster,
+        } = self;
         let Some(replica) = cluster.replica() else {
             return Ok(());
         };
 
-        let records = witness.records();
+        let records = chain_monitor.records();
         let levels = ByKey::<Gauge>::default();
         let denounced = ByKey::<Gauge>::default();
         for (hash, key) in &replica.state().keys {
-            witness.shared.missed.count(*hash, 0);
+            chain_monitor.shared.missed.count(*hash, 0);
 
             let proof = records.other_signer_proof(*hash, key);
             let level = proof.map_or(0, |proof| proof.level.get());
@@ -75,10 +78,10 @@ impl Collector for WitnessMetrics {
         encode("denunciations", help, &denounced)?;
 
         let help = "Attestations that the chain counts as missed; only the leader counts";
-        encode("missed_attestations", help, &witness.shared.missed.0)?;
+        encode("missed_attestations", help, &chain_monitor.shared.missed.0)?;
 
         let help = "1 if this node is the leader and cannot detect other signers";
-        let unmonitored = ConstGauge::new(i64::from(witness.unmonitored_reason().is_some()));
+        let unmonitored = ConstGauge::new(i64::from(chain_monitor.unmonitored_reason().is_some()));
         encode("witness_blind", help, &unmonitored)
     }
 }
