@@ -8,7 +8,7 @@
     reason = "a test fails by panicking"
 )]
 
-#[path = "softhsm/token/mod.rs"]
+#[path = "softhsm/token.rs"]
 mod token;
 
 use std::process::Command;

@@ -52,7 +52,7 @@ fn read_modules(dir: &Path, parent: &[String], modules: &mut Vec<Module>) {
         let mut path = parent.to_vec();
         match file.file_stem().unwrap().to_str().unwrap() {
             "tests" => continue,
-            "lib" | "main" | "mod" => {}
+            "lib" | "main" => {}
             name => path.push(name.to_owned()),
         }
 

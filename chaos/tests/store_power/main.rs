@@ -12,9 +12,9 @@
     reason = "a test fails by panicking, and its child prints what it acknowledges"
 )]
 
-#[path = "../../../raft-store/tests/store/archive/mod.rs"]
+#[path = "../../../raft-store/tests/store/archive.rs"]
 mod archive;
-#[path = "../../../raft-store/tests/store/entries/mod.rs"]
+#[path = "../../../raft-store/tests/store/entries.rs"]
 mod entries;
 mod guard;
 mod interrupted;

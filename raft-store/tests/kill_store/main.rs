@@ -11,9 +11,9 @@
     reason = "tests fail by panicking, and the child reports through its output and exit code"
 )]
 
-#[path = "../store/archive/mod.rs"]
+#[path = "../store/archive.rs"]
 mod archive;
-#[path = "../store/entries/mod.rs"]
+#[path = "../store/entries.rs"]
 mod entries;
 mod interrupted;
 

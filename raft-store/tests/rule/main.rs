@@ -15,6 +15,6 @@ mod outcomes;
     dead_code,
     reason = "only the tests of `rules` use all of these fixtures"
 )]
-#[path = "../../../rules/tests/rules/requests/mod.rs"]
+#[path = "../../../rules/tests/rules/requests.rs"]
 mod requests;
 mod state_machine;

@@ -19,7 +19,7 @@
 //!    return `false` unless every node always produces the same signature, and a signer must give
 //!    up after `sign_timeout`. While the keystore can't sign, `Keystore::signer` must return an
 //!    error so that leadership moves to another node.
-//! 2. Add its settings to `RawKeystore` in `node/src/config/keystore/mod.rs` and to
+//! 2. Add its settings to `RawKeystore` in `node/src/config/keystore.rs` and to
 //!    `deploy/node.toml`. Add a variant to `Backend` and `KeystoreConfig`, parse it in
 //!    `RawKeystore::check`, and extend `Backend::unsupported_settings`. Then run `make reference`.
 //! 3. Start it from [`Keyring::start`]. The compiler will point out the remaining places.

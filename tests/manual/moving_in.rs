@@ -21,8 +21,8 @@ const WALLET: &str = "var/tezos/.tezos-client";
 fn step(marker: &str) -> &'static str {
     static PAGES: LazyLock<String> = LazyLock::new(|| {
         confirmed(concat!(
-            include_str!("../../../docs/setups/import-watermarks.md"),
-            include_str!("../../../docs/operate/move-back.md")
+            include_str!("../../docs/setups/import-watermarks.md"),
+            include_str!("../../docs/operate/move-back.md")
         ))
     });
     block_after(&PAGES, marker)
@@ -226,7 +226,7 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
     begin_migration(&host, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish_migration(&host);
 
-    let page = include_str!("../../../docs/operate/manager-operations.md");
+    let page = include_str!("../../docs/operate/manager-operations.md");
     host.paste(&format!(
         "{}KEY={hash} PAYOUTS={other}",
         block_after(page, "# Manager operations")
@@ -255,7 +255,7 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
 
 /// Follows `docs/operate/key-rotation.md`. Until the new keys are active, `signer` signs.
 fn rotate(host: &BakerHost, new: &[(&str, SecretKey); 2], options: &str, signer: &str) {
-    let page = include_str!("../../../docs/operate/key-rotation.md");
+    let page = include_str!("../../docs/operate/key-rotation.md");
     host.paste(block_after(page, "## Generate the keys with Octez"));
     let rotate = block_after(page, "## 1. Create")
         .trim()
@@ -377,7 +377,7 @@ async fn the_rotation_recipe_of_0_7_0_still_works() {
     let variables = format!(
         "YES=--yes NODE=127.0.0.2 REQUEST_KEY=$(quorate connect --request-key) MANAGER={hash} "
     );
-    for block in include_str!("rotation-0.7.0.txt").split("\n\n") {
+    for block in include_str!("moving_in/rotation-0.7.0.txt").split("\n\n") {
         host.paste(&block.replace("YES= ", &variables));
         assert!(host.attest(1).ends_with("quorate"), "{block}");
     }

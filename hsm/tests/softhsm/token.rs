@@ -5,7 +5,10 @@
     reason = "not every test program uses everything"
 )]
 
+// Another test includes this file by its path, which would change where its modules are found.
+#[path = "token/pins.rs"]
 mod pins;
+#[path = "token/waiting.rs"]
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};

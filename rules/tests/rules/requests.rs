@@ -1,8 +1,12 @@
 //! Builds requests, commands and expected outcomes. The tests in `raft-store/tests/rule` include
 //! this module too.
 
+// Another test includes this file by its path, which would change where its modules are found.
+#[path = "requests/bakers.rs"]
 pub(crate) mod bakers;
+#[path = "requests/lost_clusters.rs"]
 pub(crate) mod lost_clusters;
+#[path = "requests/steps.rs"]
 pub(crate) mod steps;
 
 use std::collections::BTreeSet;

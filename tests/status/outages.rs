@@ -22,8 +22,8 @@ use tezos::Curve;
 use crate::support::world::{World, attestation, directory, level_round};
 use recording::{MINUTE, Recording};
 
-const RULES: &str = include_str!("../../../deploy/quorate.rules.yaml");
-const MONITORING_PAGE: &str = include_str!("../../../docs/setups/prometheus.md");
+const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
+const MONITORING_PAGE: &str = include_str!("../../docs/setups/prometheus.md");
 
 /// The scrapes at which each outage starts and ends, and the last one.
 const START: usize = 6;

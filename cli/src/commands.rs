@@ -47,7 +47,7 @@ use crate::ui::{output, prompt};
 /// A highly available remote signer for Tezos bakers
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, propagate_version = true)]
-#[command(after_long_help = include_str!("help.txt"))]
+#[command(after_long_help = include_str!("commands/help.txt"))]
 pub struct Cli {
     /// Path to the node's configuration file
     #[arg(

@@ -25,7 +25,7 @@ pub fn page(status: &Status) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="refresh" content="5";
                 title { (capitalize(&overview.headline.title)) " - Quorate" }
-                style { (PreEscaped(include_str!("style.css"))) }
+                style { (PreEscaped(include_str!("page/style.css"))) }
             }
             body {
                 (header(&overview))
