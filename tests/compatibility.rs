@@ -3,10 +3,10 @@
 pub(crate) mod builds;
 mod downgrade;
 mod earlier_data;
+mod full_key;
 mod invocations;
 mod json_values;
 mod released;
 pub(crate) mod rolling;
 mod safety_stops;
 mod upgrade;
-mod whole_key;

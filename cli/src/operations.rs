@@ -3,26 +3,17 @@
 //! An operation takes plain values and knows nothing about the command line. It can ask questions
 //! and report its steps through `ui`.
 
-pub(crate) mod backups;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connect;
 mod downgrade;
 pub(crate) mod drill;
-pub(crate) mod erase;
-pub(crate) mod host;
-pub(crate) mod init;
-pub(crate) mod invite;
-pub(crate) mod join;
 pub(crate) mod key;
+pub(crate) mod membership;
 pub(crate) mod next_steps;
 pub(crate) mod onboarding;
-pub(crate) mod parse;
-pub(crate) mod reconfigure;
 pub(crate) mod recover;
-pub(crate) mod recovery_files;
-pub(crate) mod settings;
 pub(crate) mod setup;
 pub(crate) mod status;
 pub(crate) mod watermarks;

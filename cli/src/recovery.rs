@@ -10,6 +10,9 @@
 //! The margin is also an observation period: the new cluster signs nothing during those levels,
 //! while its chain monitor looks for signatures from an old cluster that is still running.
 
+pub(crate) mod backups;
+pub(crate) mod recovery_files;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::admin::{ExportedKey, KeyReports, WatermarkExport};

@@ -12,7 +12,7 @@ use tezos::Curve;
 
 use crate::cluster::power::wait_for_metric;
 use crate::compatibility::rolling::{SigningLoad, shut_down};
-use crate::keys::two_bakers::wait_for_page;
+use crate::keys::redundant_bakers::wait_for_page;
 use crate::status::commands::check_json;
 use crate::support::world::{PATIENCE, World};
 

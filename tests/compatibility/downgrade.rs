@@ -11,7 +11,7 @@ use tezos::{Curve, Kind};
 
 use super::builds::release_build;
 use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
-use crate::keys::two_bakers::wait_for_page;
+use crate::keys::redundant_bakers::wait_for_page;
 use crate::support::world::{PATIENCE, World, attestation, quorate};
 
 const RELEASE_0_7_0: &str = "9c812f83";

@@ -10,7 +10,7 @@ use tezos::{Curve, Kind};
 
 use super::builds::{release_build, rolling_upgrade_builds};
 use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
-use crate::keys::two_bakers::{Baker, wait_for_page};
+use crate::keys::redundant_bakers::{Baker, wait_for_page};
 use crate::support::world::{PATIENCE, World, attestation, level_round, plan, quorate};
 
 #[tokio::test]

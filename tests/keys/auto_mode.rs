@@ -10,7 +10,7 @@ use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use super::migrate::import_new_key;
-use super::two_bakers::{Baker, wait_for_page};
+use super::redundant_bakers::{Baker, wait_for_page};
 use crate::support::new_node::NewNode;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, plan};
 

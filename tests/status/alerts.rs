@@ -15,7 +15,7 @@ use tezos::Curve;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
-use crate::keys::two_bakers::{Baker, wait_for_page};
+use crate::keys::redundant_bakers::{Baker, wait_for_page};
 use crate::status::outages;
 use crate::support::world::{PATIENCE, World, attestation, directory, level_round};
 

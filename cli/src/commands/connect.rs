@@ -13,7 +13,7 @@ use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::services;
 use crate::local::machine::Machine;
 use crate::operations::connect::{Connect, authorized_key, collect_inventory, follow, show};
-use crate::operations::parse::key_hash;
+use crate::operations::key::parse::key_hash;
 use crate::ui::Prompt;
 
 const EXAMPLES: &str = "\

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::erase;
+use crate::operations::membership::erase;
 use crate::ui::Prompt;
 
 const EXAMPLES: &str = "\

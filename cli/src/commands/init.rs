@@ -5,7 +5,7 @@ use std::path::Path;
 use node::cluster::MemberSpec;
 
 use crate::Result;
-use crate::operations::init::{self, Init};
+use crate::operations::membership::init::{self, Init};
 use crate::ui::{Prompt, output};
 
 /// Create a node's data directory and identity

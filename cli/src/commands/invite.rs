@@ -7,7 +7,7 @@ use status::phrasing::join_with_and;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::invite::{self, Invite};
+use crate::operations::membership::invite::{self, Invite};
 use crate::ui::{Prompt, output};
 
 const EXAMPLES: &str = "\

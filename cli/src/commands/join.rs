@@ -6,7 +6,7 @@ use super::shared::onboarding::HostArgs;
 use super::shared::{path, secret_file};
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::join::Join;
+use crate::operations::membership::join::Join;
 use crate::operations::onboarding::device::SignerChoice;
 use crate::ui::Prompt;
 

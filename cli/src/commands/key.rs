@@ -30,7 +30,7 @@ use super::shared::key_change::{KeyArgs, RaiseArgs};
 use super::shared::onboarding::AddArgs;
 use crate::Result;
 use crate::local::with_node;
-use crate::operations::parse::key_hash;
+use crate::operations::key::parse::key_hash;
 use crate::ui::{Progress, Prompt, output};
 
 #[derive(Debug, Subcommand)]

@@ -12,8 +12,9 @@ use super::shared::key_change::RaiseArgs;
 use super::shared::path;
 use crate::Result;
 use crate::local::{user, with_node};
-use crate::operations::parse::key_hash;
-use crate::operations::{backups, watermarks};
+use crate::operations::key::parse::key_hash;
+use crate::operations::watermarks;
+use crate::recovery::backups;
 use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Text, output};
 

@@ -14,11 +14,11 @@ use crate::Result;
 use crate::local::user;
 use crate::local::worker::{Task, reply};
 use crate::operations::config::check_config;
-use crate::operations::init::{self, Init};
 use crate::operations::key::import::Import;
 use crate::operations::key::keystore::{self, KeystoreNumber};
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::key::share_import::ShareImport;
+use crate::operations::membership::init::{self, Init};
 use crate::operations::watermarks::export_disk;
 use crate::ui::Prompt;
 

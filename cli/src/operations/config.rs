@@ -1,5 +1,9 @@
 //! Checks that a node could start with its configuration.
 
+pub(crate) mod host;
+pub(crate) mod reconfigure;
+pub(crate) mod settings;
+
 use std::path::Path;
 
 use node::config::{Config, HeartbeatUrl};

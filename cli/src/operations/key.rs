@@ -21,6 +21,7 @@ mod key_files;
 pub(crate) mod keystore;
 pub(crate) mod node_names;
 pub(crate) mod observation_period;
+pub(crate) mod parse;
 pub(crate) mod passwords;
 pub(crate) mod policy_edit;
 pub(crate) mod registration;

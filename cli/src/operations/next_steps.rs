@@ -15,9 +15,10 @@ use status::{Problem, Severity, Status, manual, numbered_list};
 use tezos::PublicKeyHash;
 
 use super::key::enrolled;
-use super::{backups, with_progress};
+use super::with_progress;
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::recovery::backups;
 use crate::ui::{Progress, Style, Text, output};
 
 /// How long the nodes can take to tell each other about a change, such as a new key.

@@ -25,11 +25,14 @@ use status::Status;
 use self::first_run::Answers;
 pub(crate) use self::options::{Goal, Setup};
 use self::quorum::{lacks_quorum, rule_out_other_causes};
+use super::config::{reconfigure, settings};
+use super::membership::invite;
+use super::next_steps;
 use super::onboarding::device::SignerChoice;
 use super::recover::guided;
-use super::{invite, next_steps, reconfigure, recovery_files, settings};
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::recovery::recovery_files;
 use crate::ui::output;
 
 impl Setup {

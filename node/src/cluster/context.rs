@@ -12,7 +12,7 @@ use rules::names::Address;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::raft_node::RaftNode;
+use super::raft::node::RaftNode;
 use super::{Capabilities, Ticker, View};
 use crate::config::Times;
 use crate::exit::{Cause, Exit, ExitError};

@@ -10,6 +10,8 @@
 //!
 //! Raft messages are accepted only between nodes that trust each other.
 
+pub(super) mod hello_channel;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +29,8 @@ use status::StuckReason;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::hello_channel::{HelloChannel, HelloReply};
-use super::raft_node::RaftNode;
+use self::hello_channel::{HelloChannel, HelloReply};
+use super::raft::node::RaftNode;
 use super::{Capabilities, Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Cause, Exit, ExitError};

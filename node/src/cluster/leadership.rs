@@ -25,10 +25,10 @@ use tokio::time::{Instant, timeout_at};
 use self::backoff::Backoff;
 use self::demand::Demand;
 use self::policy::{Decision, Reason, Situation};
-use super::latency::Latencies;
-use super::leader_watch::ElectionCause;
-use super::log_format::activate_pending_format;
-use super::raft_node::RaftNode;
+use super::failover::leader_watch::ElectionCause;
+use super::raft::node::RaftNode;
+use super::state::log_format::activate_pending_format;
+use super::view::latency::Latencies;
 use super::{Context, LeaderMonitor, View};
 use crate::peers::peer_table::Liveness;
 

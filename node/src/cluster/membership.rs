@@ -5,6 +5,9 @@
 //! nodes. The step depends only on the current state, so after a crash the next leader continues
 //! without the operator having to repeat anything.
 
+pub mod bootstrap;
+pub(super) mod join;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,7 +22,7 @@ use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::{Instant, timeout};
 
 use super::capabilities::{joint_fault_tolerance, key_fault_tolerance};
-use super::raft_node::RaftNode;
+use super::raft::node::RaftNode;
 use super::{Capabilities, Context, View};
 
 type Change = ChangeMembers<NodeId, Member>;

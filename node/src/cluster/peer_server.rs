@@ -19,10 +19,11 @@ use raft_store::types::{LeaderId, LogId, Types, Vote};
 use rules::NodeId;
 use rules::member::Fingerprint;
 
+use super::Inner;
+use super::failover::leader_watch::ElectionCause;
 use super::forwarding::ForwardedRequest;
-use super::leader_watch::ElectionCause;
-use super::raft_node::RaftNode;
-use super::{Inner, join};
+use super::membership::join;
+use super::raft::node::RaftNode;
 use crate::exit::{Cause, ExitError};
 use crate::peers::link::split_snapshot;
 use crate::peers::transport::{

@@ -21,12 +21,15 @@ use rules::names::Address;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::bootstrap::{MemberSpec, binding};
-use super::raft_node::RaftNode;
+use super::failover::{leader_watch, peer_watch};
+use super::membership::bootstrap::{MemberSpec, binding};
+use super::membership::join;
+use super::raft;
+use super::raft::node::RaftNode;
+use super::view::progress;
 use super::{
     BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor,
-    Leadership, Rivals, Ticker, View, gossip, join, leader_watch, leadership, membership,
-    peer_watch, progress, raft_config, raft_error, rivals, view_loop,
+    Leadership, Rivals, Ticker, View, gossip, leadership, membership, rivals, view_loop,
 };
 use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Cause, Exit, ExitError};
@@ -162,7 +165,7 @@ impl Cluster {
 
     async fn open_raft_node(&self, binding: ClusterBinding) -> Result<RaftNode, ExitError> {
         let context = &self.0.context;
-        let config = raft_config::create(&context.times, self.0.snapshots).map_err(|error| {
+        let config = raft::config::create(&context.times, self.0.snapshots).map_err(|error| {
             let message = format!(
                 "the timeouts in the configuration are inconsistent: {error}; check the [times] \
                  section"
@@ -197,7 +200,7 @@ impl Cluster {
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|error| match error {
-                RaftError::Fatal(fatal) => raft_error::exit_error(&fatal, &log),
+                RaftError::Fatal(fatal) => raft::error::exit_error(&fatal, &log),
                 RaftError::APIError(invalid) => {
                     ExitError::failed(format!("Raft did not start: {invalid}"))
                 }

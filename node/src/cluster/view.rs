@@ -4,6 +4,9 @@
 //! A peer's *liveness* grades the age of its last hello, from `Fresh` to `Silent`. `peers` never
 //! contains this node, so several methods take a missing entry to mean this node.
 
+pub(super) mod latency;
+pub(super) mod progress;
+
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -18,9 +21,9 @@ use status::StuckReason;
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
+use self::latency::Latencies;
 use super::StateCheck;
 use super::capabilities::{Capabilities, joint_fault_tolerance};
-use super::latency::Latencies;
 use crate::config::{RTT_MAX, Times, plus_round_trips};
 use crate::hello::Latency;
 use crate::keys::share::{HeldShares, ShareReport};

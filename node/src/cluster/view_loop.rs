@@ -17,11 +17,13 @@ use rules::NodeId;
 use status::manual;
 use tokio::time::{Instant, sleep};
 
-use super::progress::ProgressTracker;
-use super::raft_node::RaftNode;
+use super::raft;
+use super::raft::node::RaftNode;
 use super::rivals::Rivals;
-use super::state_check::StateReport;
-use super::{Context, StateCheck, View, raft_error, state_check};
+use super::state::divergence;
+use super::state::divergence::StateReport;
+use super::view::progress::ProgressTracker;
+use super::{Context, StateCheck, View};
 use crate::exit::{Cause, Exit, ExitError};
 use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::pins::PinSet;
@@ -72,7 +74,7 @@ pub(super) async fn run(
         if let Some(fatal) = fatal {
             // A fenced node shuts Raft down itself, and must stay up to report its watermarks.
             if !rivals.is_fenced() {
-                context.stop(raft_error::exit_error(&fatal, &raft_node.log));
+                context.stop(raft::error::exit_error(&fatal, &raft_node.log));
             }
             return;
         }
@@ -130,7 +132,7 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
 
     let reports = state_reports(&peers, &voters);
     let state = raft_node.replica.state();
-    let state_check = state_check::check(|entry| state.hash_at(entry), &reports, voters.len());
+    let state_check = divergence::check(|entry| state.hash_at(entry), &reports, voters.len());
 
     let acked = metrics
         .heartbeat

@@ -17,7 +17,7 @@ use crate::config::{Log, LogFormat};
 /// That is many lines per second while a peer is down, and `PeerTable` already logs when the outage
 /// starts and ends.
 const NOISY_MODULES: [(&str, Level); 6] = [
-    ("node::cluster::leader_watch", Level::WARN),
+    ("node::cluster::failover::leader_watch", Level::WARN),
     ("node::peers::accept", Level::INFO),
     ("openraft::core::heartbeat", Level::WARN),
     ("openraft::core::raft_core", Level::WARN),

@@ -1,5 +1,5 @@
 //! Tests the load balancer that `quorate connect` sets up, without systemd. Machine 5 is the baker
-//! host. Wallet migration is covered by `manual::moving_in`.
+//! host. Wallet migration is covered by `manual::baker_host`.
 
 use std::{fs, thread};
 

@@ -1,4 +1,4 @@
-//! Tests `quorate key rotate`. `manual::moving_in` covers the guide from start to finish.
+//! Tests `quorate key rotate`. `manual::baker_host` covers the guide from start to finish.
 
 use node::admin::WatermarkExport;
 use serde_json::json;

@@ -12,10 +12,10 @@ use crate::Result;
 use crate::commands::shared::args::{AllowFarAhead, OverrideStop, chain_and_first_level};
 use crate::commands::shared::path;
 use crate::local::with_node;
-use crate::operations::backups;
 use crate::operations::cluster::change::show_connect;
 use crate::operations::recover::manual::ManualRecovery;
 use crate::recovery::MARGIN;
+use crate::recovery::backups;
 use crate::ui::{Prompt, output};
 
 #[derive(Debug, clap::Args)]

@@ -14,8 +14,8 @@ use tezos::PublicKeyHash;
 
 use crate::Result;
 use crate::commands::shared::keystore::{KeystoreArg, NameArgs, report_stored};
+use crate::operations::key::parse::key_hash;
 use crate::operations::key::{copy, keystore};
-use crate::operations::parse::key_hash;
 use crate::ui::output;
 
 /// An encrypted key is about 3,000 bytes.

@@ -8,7 +8,7 @@ use tezos::PublicKeyHash;
 use crate::Result;
 use crate::commands::shared::key_change::print_done;
 use crate::operations::key::delete;
-use crate::operations::parse::key_hash;
+use crate::operations::key::parse::key_hash;
 use crate::ui::{Prompt, output};
 
 #[derive(Debug, clap::Args)]

@@ -7,8 +7,8 @@ use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 use crate::Result;
 use crate::commands::shared::args::{AllowFarAhead, PolicyArgs, chain_and_first_level};
 use crate::commands::shared::key_change::KeyArgs;
+use crate::operations::key::parse::{KeyRef, pasted_value};
 use crate::operations::key::policy_edit::{ListEdit, ListEdits, PolicyEdit};
-use crate::operations::parse::{KeyRef, pasted_value};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct EditArgs {

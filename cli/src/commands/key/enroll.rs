@@ -13,8 +13,8 @@ use crate::local::old_signer::OldSigner;
 use crate::local::{AdminClient, with_node};
 use crate::operations::key::check;
 use crate::operations::key::enroll::{Enroll, Enrolled};
+use crate::operations::key::parse::KeyRef;
 use crate::operations::key::watermark_sources::WatermarkSource;
-use crate::operations::parse::KeyRef;
 use crate::ui::{Prompt, Style, Text, output};
 
 #[derive(Debug, clap::Args)]

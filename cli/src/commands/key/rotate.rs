@@ -8,8 +8,8 @@ use tezos::{PublicKey, PublicKeyHash};
 use crate::Result;
 use crate::commands::shared::path;
 use crate::local::machine::Machine;
+use crate::operations::key::parse::{key_hash, list_item};
 use crate::operations::onboarding::rotate::Rotate;
-use crate::operations::parse::{key_hash, list_item};
 use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]

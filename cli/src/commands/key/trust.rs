@@ -8,8 +8,8 @@ use crate::Result;
 use crate::commands::shared::key_change::print_done;
 use crate::commands::shared::keystore::ShareArgs;
 use crate::operations::key::keystore::{self, reload};
+use crate::operations::key::parse::key_hash;
 use crate::operations::key::share_import::ShareImport;
-use crate::operations::parse::key_hash;
 use crate::ui::output;
 
 #[derive(Debug, clap::Args)]

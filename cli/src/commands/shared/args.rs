@@ -13,7 +13,7 @@ use serde::de::value::{Error, StringDeserializer};
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 
 use crate::migrate::highest;
-use crate::operations::parse::{authorized_keys, list_item, parse};
+use crate::operations::key::parse::{authorized_keys, list_item, parse};
 
 #[derive(Debug, Args)]
 pub(in crate::commands) struct Json {

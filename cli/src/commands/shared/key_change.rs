@@ -9,7 +9,7 @@ use super::args::AllowFarAhead;
 use crate::Result;
 use crate::operations::key::change::{ChangeOutput, KeyChange};
 use crate::operations::key::node_names::NodeNames;
-use crate::operations::parse::key_hash;
+use crate::operations::key::parse::key_hash;
 use crate::ui::{Prompt, Style, Text, output};
 
 #[derive(Clone, Debug, clap::Args)]

@@ -10,10 +10,10 @@ use super::path;
 use crate::Result;
 use crate::operations::key::full_key;
 use crate::operations::key::keystore::{self, KeystoreNumber, StoredSecrets};
+use crate::operations::key::parse::pasted_value;
 use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
 use crate::operations::key::share_import::ShareImport;
-use crate::operations::parse::pasted_value;
 use crate::ui::output;
 
 #[derive(Debug, clap::Args)]

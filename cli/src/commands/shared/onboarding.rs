@@ -8,11 +8,11 @@ use tezos::{PublicKey, PublicKeyHash};
 
 use super::{path, secret_file};
 use crate::Result;
-use crate::operations::host::{HostOptions, parse_local_address};
+use crate::operations::config::host::{HostOptions, parse_local_address};
+use crate::operations::key::parse::{key_hash, list_item};
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::device::SignerChoice;
 use crate::operations::onboarding::secrets::KeySources;
-use crate::operations::parse::{key_hash, list_item};
 use crate::ui::Prompt;
 
 #[derive(Debug, clap::Args)]

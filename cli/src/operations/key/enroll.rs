@@ -19,6 +19,7 @@ use super::apply::check_signature_modes;
 use super::change::nothing_changed;
 use super::dropped_items;
 use super::observation_period::first_level;
+use super::parse::KeyRef;
 use super::shares::experimental_notice;
 use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
@@ -27,7 +28,6 @@ use crate::keys_file::{self, warnings};
 use crate::local::AdminClient;
 use crate::local::old_signer::OldSigner;
 use crate::local::signer_files::now;
-use crate::operations::parse::KeyRef;
 use crate::ui::{Prompt, output};
 use crate::{Result, migrate};
 

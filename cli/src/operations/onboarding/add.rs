@@ -11,7 +11,8 @@ use super::secrets::KeySources;
 use super::send::send_and_report;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::{next_steps, recovery_files};
+use crate::operations::next_steps;
+use crate::recovery::recovery_files;
 use crate::ui::{Prompt, output};
 
 /// Which baker to sign for, and where its keys are. The operator is asked for whatever is missing.

@@ -21,7 +21,8 @@ use crate::Result;
 use crate::baker_host::client::WalletClient;
 use crate::local::machine::Machine;
 use crate::local::wallets::Wallet;
-use crate::operations::{connect, next_steps, parse};
+use crate::operations::key::parse;
+use crate::operations::{connect, next_steps};
 use crate::ui::{Prompt, output, prompt};
 
 const UNAUTHENTICATED: &str =

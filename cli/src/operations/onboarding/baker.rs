@@ -8,7 +8,7 @@ use tezos::PublicKeyHash;
 
 use crate::Result;
 use crate::local::wallets::Wallet;
-use crate::operations::parse::key_hash;
+use crate::operations::key::parse::key_hash;
 use crate::operations::with_progress;
 use crate::ui::{output, prompt};
 

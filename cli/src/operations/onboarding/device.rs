@@ -26,8 +26,8 @@ use crate::local::octez::Survey;
 use crate::local::process::Process;
 use crate::local::{node_toml, runtime, user};
 use crate::operations::check::devices::check_new;
+use crate::operations::config::{reconfigure, settings};
 use crate::operations::key::enrolled;
-use crate::operations::{reconfigure, settings};
 use crate::ui::prompt::{self, remark};
 use crate::ui::{Progress, Prompt};
 

@@ -25,7 +25,7 @@ use crate::local::octez::Survey;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::stopping::stop_instruction;
 use crate::operations::key::observation_period::first_level;
-use crate::operations::parse::KeyRef;
+use crate::operations::key::parse::KeyRef;
 use crate::operations::{downgrade, next_steps};
 use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
 use crate::{Result, keys_file};

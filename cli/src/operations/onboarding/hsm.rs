@@ -11,7 +11,7 @@ use toml_edit::Table;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::{reconfigure, settings};
+use crate::operations::config::{reconfigure, settings};
 use crate::ui::{output, prompt};
 
 /// Asks until the node has an HSM or the operator gives up, and returns whether it has one.

@@ -22,13 +22,15 @@ use super::restore::{describe_age, restore};
 use crate::Result;
 use crate::activation::{Clearance, EntryPoint, Preflight};
 use crate::local::machine::Machine;
-use crate::operations::backups::{read, read_each};
 use crate::operations::cluster::forget::forget;
+use crate::operations::config::reconfigure;
 use crate::operations::key::enrolled;
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
-use crate::operations::{downgrade, next_steps, reconfigure, recovery_files, with_progress};
+use crate::operations::{downgrade, next_steps, with_progress};
+use crate::recovery::backups::{read, read_each};
+use crate::recovery::recovery_files;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 use crate::ui::{Progress, Prompt, output, prompt};
 

@@ -9,9 +9,9 @@ use super::alerts;
 use super::options::Setup;
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::operations::config::reconfigure;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
-use crate::operations::reconfigure;
 use crate::ui::Prompt;
 
 /// A top-level field of `node.toml`, and the value of the corresponding option.

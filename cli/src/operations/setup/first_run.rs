@@ -9,10 +9,10 @@ use super::alerts;
 use super::options::Setup;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::host;
+use crate::operations::config::host;
+use crate::operations::config::settings::InitialConfig;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
-use crate::operations::settings::InitialConfig;
 use crate::ui::{output, prompt};
 
 /// The answers that the enrollment needs later in the same run.

@@ -15,7 +15,7 @@ use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::enrollment::PendingEnrollment;
 use crate::operations::recover::guided;
 use crate::operations::recover::restore::check_new_cluster;
-use crate::operations::{backups, recovery_files};
+use crate::recovery::{backups, recovery_files};
 
 /// Stores and enrolls the keys. If the old signer is still running, returns the enrollment instead,
 /// so that the baker can keep using that signer while the other nodes are set up.

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::host::HostOptions;
+use crate::operations::config::host::HostOptions;
 use crate::operations::onboarding::add::Add;
-use crate::operations::recovery_files;
+use crate::recovery::recovery_files;
 
 /// What the operator has asked for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

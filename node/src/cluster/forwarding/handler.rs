@@ -10,8 +10,8 @@ use rules::change::StopRecords;
 use tezos::PublicKeyHash;
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
-use crate::cluster::key_holder::{ForwardContext, KeyHolder, KeyReceiver};
-use crate::cluster::log_format::activate_format_for_forwarded;
+use crate::cluster::keys::key_holder::{ForwardContext, KeyHolder, KeyReceiver};
+use crate::cluster::state::log_format::activate_format_for_forwarded;
 use crate::cluster::{Context, after};
 use crate::peers::transport::CallError;
 

@@ -39,7 +39,7 @@ use rules::mutant::{self, Mutant};
 use tezos::PublicKeyHash;
 
 use crate::cluster::capabilities::{Capabilities, Preference};
-use crate::cluster::latency::Latencies;
+use crate::cluster::view::latency::Latencies;
 use crate::config::Times;
 use crate::keys::device::TRIAL_AFTER;
 

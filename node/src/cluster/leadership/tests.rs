@@ -11,7 +11,7 @@ use super::policy::Reason::{
 use super::policy::decide;
 use super::*;
 use crate::cluster::Capabilities;
-use crate::cluster::latency::Latencies;
+use crate::cluster::view::latency::Latencies;
 use crate::config::Times;
 use crate::hello::Latency;
 

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Rivals;
 use crate::cluster::Cluster;
-use crate::cluster::raft_node::RaftNode;
+use crate::cluster::raft::node::RaftNode;
 use crate::exit::{Cause, Exit, ExitError};
 use crate::hello::announcement::{Announcement, Claim, DISCOVERY_TIME};
 

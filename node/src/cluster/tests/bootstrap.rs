@@ -45,7 +45,7 @@ async fn bootstrap_completes_after_a_crash() {
 
     // Node 1 is bound and killed before it writes the first membership.
     let own = world.nodes[&NodeId(1)].data_dir().identity().fingerprint();
-    let binding = crate::cluster::bootstrap::binding(&world.members, own).unwrap();
+    let binding = crate::cluster::membership::bootstrap::binding(&world.members, own).unwrap();
     world.nodes[&NodeId(1)].data_dir().bind(binding).unwrap();
     world.stop(NodeId(1)).await;
 

@@ -6,7 +6,7 @@ use rules::command::OperatorCommand;
 use tezos::{Curve, SecretKey};
 
 use super::world::{World, deadline};
-use crate::cluster::log_format::activate_format_for_forwarded;
+use crate::cluster::state::log_format::activate_format_for_forwarded;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_command_is_proposed_only_if_every_member_can_read_it() {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::simulated::bootstrapped;
 use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
-use crate::cluster::hello_channel::HelloReply;
+use crate::cluster::gossip::hello_channel::HelloReply;
 use crate::hello::{ChainMonitorReport, Tag};
 use crate::peers::transport::{
     CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,

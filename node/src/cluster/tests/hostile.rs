@@ -15,7 +15,7 @@ use test_kit::hostile::{MARK, MessageGenerator, TEXT};
 use tezos::{ChainId, Curve, Digest, SecretKey};
 
 use crate::cluster::NodeShares;
-use crate::cluster::hello_channel::HelloReply;
+use crate::cluster::gossip::hello_channel::HelloReply;
 use crate::hello::announcement::Announcement;
 use crate::keys::KeyStatus;
 use crate::keys::delivery::Receipt;

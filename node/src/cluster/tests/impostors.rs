@@ -9,7 +9,7 @@ use raft_store::types::{Types, Vote};
 use rules::{ClusterId, NodeId};
 
 use super::world::World;
-use crate::cluster::hello_channel::HelloReply;
+use crate::cluster::gossip::hello_channel::HelloReply;
 use crate::peers::addresses::Addresses;
 use crate::peers::peer_client::PeerClient;
 use crate::peers::peer_table::NumberedHello;

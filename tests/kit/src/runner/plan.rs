@@ -33,7 +33,7 @@ const LONG: &[&str] = &[
     "examples",
     "kill_store::",
     "e2e::compatibility::",
-    "e2e::keys::hsm_outages::every_key",
+    "e2e::keys::hsm::outages::every_key",
     "e2e::cluster::replace_nodes::a_replacement_survives",
     "e2e::cluster::setup::no_quorum::",
     "e2e::status::chain_monitor::runs::",

@@ -18,12 +18,12 @@ use rules::mutant::{self, Mutant};
 use status::StuckReason;
 use tokio::time::{Instant, timeout};
 
-use super::raft_node::RaftNode;
-use super::{Context, View};
+use crate::cluster::raft::node::RaftNode;
+use crate::cluster::{Context, View};
 use crate::config::Times;
 
 #[derive(Debug, Default)]
-pub(super) struct ProgressTracker {
+pub(in crate::cluster) struct ProgressTracker {
     applying: Option<PendingApply>,
     targets: BTreeMap<NodeId, Target>,
     /// When the cluster lost its leader.
@@ -59,7 +59,7 @@ struct Position {
 
 impl ProgressTracker {
     /// Fills in the view's delays and its list of stuck nodes.
-    pub(super) fn update(&mut self, view: &mut View, log: &Log, times: &Times) {
+    pub(in crate::cluster) fn update(&mut self, view: &mut View, log: &Log, times: &Times) {
         let stored = log.durable().last.map(|id| id.index);
         self.update_with(view, stored, log.pending_write_age(), times);
     }
@@ -267,7 +267,7 @@ fn adopt_reported_leader(view: &mut View) {
 }
 
 /// Appends an empty entry whenever the leader's log has been idle. Runs until it is aborted.
-pub(super) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<RaftNode>) {
+pub(in crate::cluster) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     // This plus the time to reach a target must stay below the five seconds within which a stuck
     // node is documented to be reported.
     let idle_max = context.times.election_max.saturating_mul(3);

@@ -377,7 +377,7 @@ async fn the_rotation_recipe_of_0_7_0_still_works() {
     let variables = format!(
         "YES=--yes NODE=127.0.0.2 REQUEST_KEY=$(quorate connect --request-key) MANAGER={hash} "
     );
-    for block in include_str!("moving_in/rotation-0.7.0.txt").split("\n\n") {
+    for block in include_str!("baker_host/rotation-0.7.0.txt").split("\n\n") {
         host.paste(&block.replace("YES= ", &variables));
         assert!(host.attest(1).ends_with("quorate"), "{block}");
     }

@@ -13,15 +13,15 @@ use rules::member::Member;
 use rules::state::NodeStatus;
 use tokio::time::sleep;
 
-use super::raft_node::RaftNode;
-use super::{Cluster, Context};
+use crate::cluster::raft::node::RaftNode;
+use crate::cluster::{Cluster, Context};
 use crate::exit::ExitError;
 use crate::peers::transport::{CallError, Peer, RequestKind};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls `members` until one of them admits this node, and then starts Raft.
-pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
+pub(in crate::cluster) async fn run(cluster: Cluster, members: Vec<Member>) {
     tracing::info!(
         "waiting to be added to the cluster; run `quorate cluster add` or `quorate cluster \
          replace` on an existing member"
@@ -81,7 +81,10 @@ async fn bind(cluster: &Cluster, binding: ClusterBinding) -> Result<(), ExitErro
 }
 
 /// Answers a join request with the binding for `peer`, provided that an operator has added it.
-pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBinding, CallError> {
+pub(in crate::cluster) fn binding_for(
+    raft_node: &RaftNode,
+    peer: Peer,
+) -> Result<ClusterBinding, CallError> {
     let state = raft_node.replica.state();
     let members = state
         .nodes

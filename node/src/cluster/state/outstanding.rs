@@ -11,7 +11,7 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
-use super::Cluster;
+use crate::cluster::Cluster;
 
 /// Hellos arrive only twice a second, but this node's own grants can be released at any time.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -16,7 +16,7 @@ use rules::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Context;
+use crate::cluster::Context;
 use crate::config::plus_round_trips;
 use crate::hello::baseline::{Baseline, ExpandError};
 use crate::hello::{accepts_deltas, offer_deltas, pad};
@@ -31,14 +31,14 @@ const PROBE_AFTER: Duration = Duration::from_millis(1_750);
 
 /// The response to a hello.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct HelloReply {
+pub(in crate::cluster) struct HelloReply {
     /// Whether the responder trusts the caller.
-    pub(super) trust: PeerTrust,
+    pub(in crate::cluster) trust: PeerTrust,
     /// The responder's own status.
-    pub(super) hello: NumberedHello,
+    pub(in crate::cluster) hello: NumberedHello,
 }
 
-pub(super) struct HelloChannel {
+pub(in crate::cluster) struct HelloChannel {
     context: Arc<Context>,
     /// The peers whose last exchange with this node as the caller succeeded.
     outgoing: Mutex<BTreeMap<NodeId, Outgoing>>,
@@ -52,7 +52,7 @@ struct Outgoing {
 }
 
 impl HelloChannel {
-    pub(super) fn new(context: Arc<Context>) -> Self {
+    pub(in crate::cluster) fn new(context: Arc<Context>) -> Self {
         Self {
             context,
             outgoing: Mutex::default(),
@@ -61,7 +61,7 @@ impl HelloChannel {
     }
 
     /// Sends a hello to a peer and returns its reply.
-    pub(super) async fn call(
+    pub(in crate::cluster) async fn call(
         &self,
         peer: NodeId,
         member: &Member,
@@ -117,7 +117,7 @@ impl HelloChannel {
 
     /// Decodes a peer's hello, passes it to `respond`, and encodes the reply in the same form as
     /// the request.
-    pub(super) async fn serve<F: Future<Output = HelloReply>>(
+    pub(in crate::cluster) async fn serve<F: Future<Output = HelloReply>>(
         &self,
         peer: NodeId,
         kind: RequestKind,

@@ -10,7 +10,7 @@ use rules::names::Address;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::operations::settings::InitialConfig;
+use crate::operations::config::settings::InitialConfig;
 use crate::ui::{Progress, output};
 
 const LOOPBACK_HOSTS: [&str; 3] = ["//127.0.0.1", "//localhost", "//[::1]"];

@@ -9,7 +9,10 @@ use rules::mutant::{self, Mutant};
 use crate::config::{Snapshots, Times};
 use crate::peers::link::SNAPSHOT_TIMEOUT;
 
-pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>, ConfigError> {
+pub(in crate::cluster) fn create(
+    times: &Times,
+    snapshots: Snapshots,
+) -> Result<Arc<Config>, ConfigError> {
     let response_timeout = if mutant::active(Mutant::RaftImpatient) {
         times.heartbeat
     } else {

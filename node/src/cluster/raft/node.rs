@@ -19,27 +19,27 @@ use tokio::time::Instant;
 use crate::peers::peer_table::LeaderPosition;
 use crate::peers::pins::Pins;
 
-pub(super) struct RaftNode {
+pub(in crate::cluster) struct RaftNode {
     /// The cluster ID, this node's ID, and the members at the time that this node joined.
-    pub(super) binding: ClusterBinding,
-    pub(super) raft: Raft,
-    pub(super) replica: Replica,
-    pub(super) log: Log,
-    pub(super) reader: StateReader,
+    pub(in crate::cluster) binding: ClusterBinding,
+    pub(in crate::cluster) raft: Raft,
+    pub(in crate::cluster) replica: Replica,
+    pub(in crate::cluster) log: Log,
+    pub(in crate::cluster) reader: StateReader,
     /// The state after every entry that was in the log at startup, committed or not.
-    pub(super) startup_state: State,
+    pub(in crate::cluster) startup_state: State,
     /// The index of the last of those entries.
-    pub(super) startup_index: u64,
+    pub(in crate::cluster) startup_index: u64,
     /// Whether competing clusters have had time to announce themselves. Until then, this node
     /// doesn't stand for election.
-    pub(super) discovery_finished: AtomicBool,
+    pub(in crate::cluster) discovery_finished: AtomicBool,
     /// When this node first reached a quorum, which starts the discovery period.
-    pub(super) reached_quorum_at: OnceLock<Instant>,
+    pub(in crate::cluster) reached_quorum_at: OnceLock<Instant>,
 }
 
 impl RaftNode {
     /// Returns all members, including this node and those that don't vote.
-    pub(super) fn members(&self) -> BTreeMap<NodeId, Member> {
+    pub(in crate::cluster) fn members(&self) -> BTreeMap<NodeId, Member> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let mut members: BTreeMap<_, _> = membership
@@ -57,7 +57,7 @@ impl RaftNode {
 
     /// Returns the voters other than this node. Until the log contains a membership, every member
     /// in the binding counts as a voter.
-    pub(super) fn other_voters(&self) -> BTreeSet<NodeId> {
+    pub(in crate::cluster) fn other_voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let mut voters: BTreeSet<NodeId> = membership.voter_ids().collect();
@@ -71,7 +71,7 @@ impl RaftNode {
 
     /// Returns the node keys of all current and former members. A removed node can still connect,
     /// but only to learn that it was removed.
-    pub(super) fn pins(&self) -> Pins {
+    pub(in crate::cluster) fn pins(&self) -> Pins {
         let members = self.members();
         let state = self.replica.state();
         let recorded = state.nodes.iter().map(|(id, node)| (id, &node.member));
@@ -82,7 +82,7 @@ impl RaftNode {
             .collect()
     }
 
-    pub(super) fn is_removed(&self, id: NodeId) -> bool {
+    pub(in crate::cluster) fn is_removed(&self, id: NodeId) -> bool {
         if mutant::active(Mutant::RemovedNodeTrusted) {
             return false;
         }
@@ -93,13 +93,13 @@ impl RaftNode {
 
     /// Makes the leader contact a returning peer immediately, instead of waiting for the backoff or
     /// the next heartbeat.
-    pub(super) async fn resume_replication(&self, peer: NodeId) {
+    pub(in crate::cluster) async fn resume_replication(&self, peer: NodeId) {
         self.raft.trigger().reset_backoff([peer]).await.ok();
         self.raft.trigger().heartbeat().await.ok();
     }
 
     /// Returns this node's vote and last committed entry if it is the leader.
-    pub(super) fn leader_position(&self) -> Option<LeaderPosition> {
+    pub(in crate::cluster) fn leader_position(&self) -> Option<LeaderPosition> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         if metrics.state != ServerState::Leader {
             return None;

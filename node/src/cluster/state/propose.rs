@@ -7,11 +7,11 @@ use rules::command::{OperatorCommand, Refusal};
 use rules::log_format::needed_by_command;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Cluster;
-use super::deadline::{after, time_left};
-use super::forwarding::ForwardedAction;
 use super::log_format::{FormatUnavailable, is_active, log_activation, predict_refusal};
-use super::raft_node::RaftNode;
+use crate::cluster::Cluster;
+use crate::cluster::deadline::{after, time_left};
+use crate::cluster::forwarding::ForwardedAction;
+use crate::cluster::raft::node::RaftNode;
 use crate::peers::transport::CallError;
 
 /// Why an operator's command is not known to be committed.

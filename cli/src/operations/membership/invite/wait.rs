@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::{Machine, POLL_INTERVAL};
-use crate::operations::{backups, next_steps};
+use crate::operations::next_steps;
+use crate::recovery::backups;
 use crate::ui::{Progress, prompt};
 
 /// How long new nodes can take to become members and receive their keys.

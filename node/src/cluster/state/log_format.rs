@@ -14,7 +14,7 @@ use rules::log_format::{
 use status::Facts;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Cluster, Context, after};
+use crate::cluster::{Cluster, Context, after};
 
 /// Why a log format can't be activated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -72,7 +72,7 @@ impl Cluster {
 /// that to the leader.
 ///
 /// `Ok` means that the caller should propose the command, even if nothing was activated.
-pub(super) async fn activate_format_for_forwarded(
+pub(in crate::cluster) async fn activate_format_for_forwarded(
     context: &Context,
     replica: &Replica,
     command: &OperatorCommand,
@@ -131,12 +131,12 @@ fn log_unproposed(context: &Context, format: u16, unavailable: FormatUnavailable
 }
 
 /// Treats format 0, where none has been committed yet, as the initial format, as the rules do.
-pub(super) fn is_active(replica: &Replica, format: u16) -> bool {
+pub(in crate::cluster) fn is_active(replica: &Replica, format: u16) -> bool {
     format <= replica.state().format.max(INITIAL_FORMAT)
 }
 
 /// Returns why the rules would refuse `command` even with its format active.
-pub(super) fn predict_refusal(
+pub(in crate::cluster) fn predict_refusal(
     context: &Context,
     replica: &Replica,
     command: &OperatorCommand,
@@ -146,7 +146,7 @@ pub(super) fn predict_refusal(
 
 /// Activates a format that the state already needs, once the last node is upgraded. Only for the
 /// leader.
-pub(super) async fn activate_pending_format(context: &Context, replica: &Replica) {
+pub(in crate::cluster) async fn activate_pending_format(context: &Context, replica: &Replica) {
     let active = replica.state().format;
     let needed = needed_by_state(&replica.state());
     let is_ready =
@@ -165,7 +165,7 @@ pub(super) async fn activate_pending_format(context: &Context, replica: &Replica
     }
 }
 
-pub(super) fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
+pub(in crate::cluster) fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
     match result {
         Ok(committed) => {
             tracing::info!(format, entry = %committed.entry, "activated a new log format")

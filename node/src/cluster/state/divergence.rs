@@ -31,15 +31,15 @@ pub enum StateCheck {
 
 /// A peer's last applied index, and the hash of its state at that index.
 #[derive(PartialEq)]
-pub(super) struct StateReport {
-    pub(super) entry: u64,
-    pub(super) hash: StateHash,
+pub(in crate::cluster) struct StateReport {
+    pub(in crate::cluster) entry: u64,
+    pub(in crate::cluster) hash: StateHash,
 }
 
 /// Compares this node's state with the states that the other voters have reported.
 ///
 /// `own_hash_at` returns this node's hash at an index, if it is known.
-pub(super) fn check(
+pub(in crate::cluster) fn check(
     own_hash_at: impl Fn(u64) -> Option<StateHash>,
     reports: &BTreeMap<NodeId, StateReport>,
     voter_count: usize,

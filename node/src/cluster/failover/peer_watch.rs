@@ -17,7 +17,7 @@ use rules::NodeId;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Context;
+use crate::cluster::Context;
 use crate::peers::transport::{CallError, RequestKind};
 
 /// How long the request stays open before it is sent again.
@@ -35,7 +35,7 @@ struct Watcher {
 
 /// Keeps one watcher running for the current process (boot) of each peer that has answered a hello.
 /// Runs until it is aborted.
-pub(super) async fn run(context: Arc<Context>) {
+pub(in crate::cluster) async fn run(context: Arc<Context>) {
     let mut view = context.view.subscribe();
     let mut tasks = JoinSet::new();
     let mut watchers = BTreeMap::<NodeId, Watcher>::new();

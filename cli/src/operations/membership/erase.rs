@@ -20,10 +20,11 @@ use status::phrasing::join_with_and;
 use status::{Status, manual};
 use tezos::PublicKeyHash;
 
-use super::{backups, settings};
 use crate::Result;
 use crate::local::machine::{Machine, systemctl};
 use crate::local::user;
+use crate::operations::config::settings;
+use crate::recovery::backups;
 use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
 
 /// The files in a data directory that `DataDir::erase` doesn't know about.

@@ -14,16 +14,16 @@ const JITTER: Duration = Duration::from_millis(4);
 
 /// The measurements of the voters that are running, including this node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Latencies {
-    pub(super) nodes: BTreeMap<NodeId, Latency>,
+pub(in crate::cluster) struct Latencies {
+    pub(in crate::cluster) nodes: BTreeMap<NodeId, Latency>,
     /// The number of voters in a quorum.
-    pub(super) quorum: usize,
+    pub(in crate::cluster) quorum: usize,
 }
 
 impl Latencies {
     /// Adopts new measurements, unless they differ only by jitter. A steady latency right at one of
     /// the policy's thresholds would otherwise cross it at some random moment.
-    pub(super) fn update(&mut self, mut new: Self) {
+    pub(in crate::cluster) fn update(&mut self, mut new: Self) {
         for (node, latency) in &mut new.nodes {
             let Some(old) = self.nodes.get(node) else {
                 continue;
@@ -40,19 +40,19 @@ impl Latencies {
         *self = new;
     }
 
-    pub(super) fn disk(&self, node: NodeId) -> Duration {
+    pub(in crate::cluster) fn disk(&self, node: NodeId) -> Duration {
         self.nodes
             .get(&node)
             .map_or(Duration::ZERO, |latency| latency.disk)
     }
 
-    pub(super) fn keystore(&self, node: NodeId) -> Option<Duration> {
+    pub(in crate::cluster) fn keystore(&self, node: NodeId) -> Option<Duration> {
         self.nodes.get(&node)?.keystore
     }
 
     /// Returns the round-trip time between two nodes. If both ends have measured it, the worse
     /// result counts.
-    pub(super) fn rtt(&self, from: NodeId, to: NodeId) -> Duration {
+    pub(in crate::cluster) fn rtt(&self, from: NodeId, to: NodeId) -> Duration {
         if from == to {
             return Duration::ZERO;
         }
@@ -73,12 +73,12 @@ impl Latencies {
 
     /// Returns how long `leader` takes to get an entry onto the disks of a quorum, which needn't
     /// include its own.
-    pub(super) fn commit(&self, leader: NodeId) -> Duration {
+    pub(in crate::cluster) fn commit(&self, leader: NodeId) -> Duration {
         self.until_quorum(|node| self.rtt(leader, node).saturating_add(self.disk(node)))
     }
 
     /// Returns the part of a commit that no choice of leader can avoid.
-    pub(super) fn quorum_fsync(&self) -> Duration {
+    pub(in crate::cluster) fn quorum_fsync(&self) -> Duration {
         self.until_quorum(|node| self.disk(node))
     }
 
@@ -88,7 +88,11 @@ impl Latencies {
     ///
     /// A write that took longer than `stuck_threshold` adds nothing. Either that disk has recovered
     /// and needs no extra time, or it is still too slow to commit a watermark in time.
-    pub(super) fn election(&self, candidate: NodeId, stuck_threshold: Duration) -> Duration {
+    pub(in crate::cluster) fn election(
+        &self,
+        candidate: NodeId,
+        stuck_threshold: Duration,
+    ) -> Duration {
         let voters = self.until_quorum(|node| {
             if node == candidate {
                 Duration::ZERO

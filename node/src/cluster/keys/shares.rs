@@ -13,8 +13,8 @@ use rules::NodeId;
 use tezos::PublicKeyHash;
 use tokio::task::spawn_blocking;
 
-use super::forwarding::ForwardedAction;
-use super::{Cluster, NodeShares};
+use crate::cluster::forwarding::ForwardedAction;
+use crate::cluster::{Cluster, NodeShares};
 use crate::keys::Keyring;
 use crate::keys::share::{HeldShares, HeldSharesByKey};
 

@@ -11,7 +11,7 @@ use crate::exit::{Cause, ExitError};
 /// A panic is a crash, after which systemd restarts the node. It is no evidence that this node has
 /// lost data: the store, the rollback guard and the peers detect that themselves, and check again
 /// after the restart.
-pub(super) fn exit_error(fatal: &Fatal<Types>, log: &Log) -> ExitError {
+pub(in crate::cluster) fn exit_error(fatal: &Fatal<Types>, log: &Log) -> ExitError {
     match fatal {
         Fatal::StorageError(error) => {
             // If the store didn't fail, openraft itself has found its contents to be inconsistent.

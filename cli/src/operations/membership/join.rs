@@ -19,13 +19,15 @@ use status::phrasing::duration;
 use status::{Status, manual};
 
 use self::inviter::InviterClient;
-use super::host::{self, HostOptions};
 use super::invite::wait::ADD_TIMEOUT;
-use super::onboarding::device::{self, SignerChoice};
-use super::onboarding::hsm;
-use super::{backups, next_steps, reconfigure, with_progress};
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::operations::config::host::{self, HostOptions};
+use crate::operations::config::reconfigure;
+use crate::operations::onboarding::device::{self, SignerChoice};
+use crate::operations::onboarding::hsm;
+use crate::operations::{next_steps, with_progress};
+use crate::recovery::backups;
 use crate::ui::{Prompt, Style, Text, output, prompt};
 
 const CLOCK_SKEW_MAX_S: u64 = 10;

@@ -95,7 +95,7 @@ impl InitialConfig<'_> {
             PORTS.map(|port| Value::from(SocketAddr::new(self.address, port).to_string()));
         let heartbeat_url = self.heartbeat_url.map(|url| url.secret().to_string());
         let template = format!(
-            include_str!("node.toml.in"),
+            include_str!("../node.toml.in"),
             name = Value::from(&**self.name),
             data_dir = Value::from(data_dir),
             octez_node = optional_setting(
@@ -157,7 +157,7 @@ pub(crate) fn edit(
 }
 
 /// Changes the node's IP address, either in all of its settings or in none.
-pub(super) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Result<()> {
+pub(crate) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Result<()> {
     let mut document = parse(&read(machine)?)?;
     node_toml::move_address(&mut document, old, new);
     let text = document.to_string();
@@ -177,7 +177,7 @@ pub(super) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Resul
 }
 
 /// Replaces the text of `node.toml`.
-pub(super) fn replace(machine: &Machine, text: &str) -> Result<()> {
+pub(crate) fn replace(machine: &Machine, text: &str) -> Result<()> {
     let file = fs::canonicalize(&machine.config_file).map_err(ExitError::io)?;
     let config = validate(machine, text)?;
     let previous = fs::metadata(&file).map_err(ExitError::io)?;

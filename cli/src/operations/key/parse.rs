@@ -79,7 +79,7 @@ pub(crate) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
 }
 
 /// Like `authorized_keys`, but accepts an empty list.
-pub(super) fn read_authorized_keys(path: &Path) -> Result<Vec<PublicKey>, String> {
+pub(crate) fn read_authorized_keys(path: &Path) -> Result<Vec<PublicKey>, String> {
     #[derive(Deserialize)]
     struct Entry {
         value: PublicKey,

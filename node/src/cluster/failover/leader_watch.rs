@@ -24,8 +24,8 @@ use rules::mutant::{self, Mutant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-use super::raft_node::RaftNode;
-use super::{Context, View};
+use crate::cluster::raft::node::RaftNode;
+use crate::cluster::{Context, View};
 use crate::config::plus_round_trips;
 use crate::hello::announcement::DISCOVERY_TIME;
 use crate::peers::candidate_filter::CandidateFilter;
@@ -40,7 +40,7 @@ const FIRST_CANDIDATE_DELAY: Duration = Duration::from_millis(2);
 const STAGGER_MIN: Duration = Duration::from_millis(15);
 
 /// Tracks the leader's messages, and decides when this node votes or stands for election.
-pub(super) struct LeaderMonitor {
+pub(in crate::cluster) struct LeaderMonitor {
     context: Arc<Context>,
     candidate_filter: CandidateFilter,
     /// When this node last accepted an append from a leader, or else when it started.
@@ -60,14 +60,14 @@ struct Election {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum ElectionCause {
+pub(in crate::cluster) enum ElectionCause {
     /// The previous leader asked the candidate to take over.
     Transfer,
     LeaderLost,
 }
 
 /// Sends heartbeats while this node leads. Runs until it is aborted.
-pub(super) async fn send_heartbeats(context: Arc<Context>, raft_node: Arc<RaftNode>) {
+pub(in crate::cluster) async fn send_heartbeats(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     let mut view = context.view.subscribe();
     while view.wait_for(|view| view.is_leader).await.is_ok() {
         raft_node.raft.trigger().heartbeat().await.ok();
@@ -77,7 +77,7 @@ pub(super) async fn send_heartbeats(context: Arc<Context>, raft_node: Arc<RaftNo
 
 /// Logs every change of leader. The node that stepped down logs its reason in more detail. Runs
 /// until it is aborted.
-pub(super) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
+pub(in crate::cluster) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
     let mut views = monitor.context.view.subscribe();
     let mut previous: Option<NodeId> = None;
     let mut previous_term = 0;
@@ -115,7 +115,7 @@ pub(super) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) {
 }
 
 /// Campaigns whenever the leader is lost. Runs until it is aborted.
-pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
+pub(in crate::cluster) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
     let mut term = 0;
     let mut timer_started = Instant::now();
 
@@ -142,7 +142,10 @@ pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
 }
 
 impl LeaderMonitor {
-    pub(super) fn new(context: Arc<Context>, candidate_filter: CandidateFilter) -> Self {
+    pub(in crate::cluster) fn new(
+        context: Arc<Context>,
+        candidate_filter: CandidateFilter,
+    ) -> Self {
         Self {
             context,
             candidate_filter,
@@ -153,7 +156,12 @@ impl LeaderMonitor {
     }
 
     /// Records that `candidate` is standing for election in `term`, or has been asked to.
-    pub(super) fn record_election(&self, term: u64, candidate: NodeId, cause: ElectionCause) {
+    pub(in crate::cluster) fn record_election(
+        &self,
+        term: u64,
+        candidate: NodeId,
+        cause: ElectionCause,
+    ) {
         let mut election = self.election.lock();
         let is_new = match *election {
             None => true,
@@ -175,7 +183,7 @@ impl LeaderMonitor {
     }
 
     /// Returns whether an election is in progress that may only be waiting for slow disks.
-    pub(super) fn awaits_election(&self) -> bool {
+    pub(in crate::cluster) fn awaits_election(&self) -> bool {
         let Some(election) = *self.election.lock() else {
             return false;
         };
@@ -190,7 +198,9 @@ impl LeaderMonitor {
 
     /// Serializes the leader's messages. Openraft stops if it has to record the end of the log for
     /// one message after it has begun writing the entries of the next.
-    pub(super) async fn acquire_append_permit(&self) -> Result<SemaphorePermit<'_>, CallError> {
+    pub(in crate::cluster) async fn acquire_append_permit(
+        &self,
+    ) -> Result<SemaphorePermit<'_>, CallError> {
         // Without a timeout, messages waiting for a hung disk would fill up the connection.
         let limit = self.context.times.response_timeout();
         match timeout(limit, self.appending.acquire()).await {
@@ -202,21 +212,21 @@ impl LeaderMonitor {
     }
 
     /// Records that Raft has accepted a message from the leader.
-    pub(super) fn record_append(&self, raft_node: &RaftNode) {
+    pub(in crate::cluster) fn record_append(&self, raft_node: &RaftNode) {
         *self.last_append_at.lock() = Instant::now();
         // A cluster that has a leader has already been through its discovery period.
         raft_node.discovery_finished.store(true, Ordering::Relaxed);
     }
 
     /// Waits for the leader's current message to be handled, and blocks all later ones permanently.
-    pub(super) async fn block_appends(&self) {
+    pub(in crate::cluster) async fn block_appends(&self) {
         if let Ok(permit) = self.appending.acquire().await {
             permit.forget();
         }
     }
 
     /// Checks that a candidate whose log ends at `last` passes the candidate filter.
-    pub(super) fn check_candidate(
+    pub(in crate::cluster) fn check_candidate(
         &self,
         raft_node: &RaftNode,
         last: Option<LogId>,
@@ -233,7 +243,7 @@ impl LeaderMonitor {
     ///
     /// The candidate filter and the discovery period guard against double signing, so they come
     /// first. The last check only gives more useful nodes a head start.
-    pub(super) fn poll_eligibility(&self, raft_node: &RaftNode) -> bool {
+    pub(in crate::cluster) fn poll_eligibility(&self, raft_node: &RaftNode) -> bool {
         let last_entry = raft_node.log.durable().last;
         self.candidate_filter
             .update(raft_node.other_voters(), last_entry);
@@ -327,7 +337,7 @@ impl LeaderMonitor {
     }
 
     /// Answers a pre-vote request, or rejects it if this node still hears from its leader.
-    pub(super) async fn pre_vote(
+    pub(in crate::cluster) async fn pre_vote(
         &self,
         raft_node: &RaftNode,
         request: VoteRequest<Types>,

@@ -17,11 +17,11 @@ use rules::NodeId;
 use status::phrasing::join_with_and;
 use status::{NodeReport, Status};
 
-use super::cluster::checks::{check_responding, confirm_stranding};
-use super::key::enrolled;
-use super::next_steps::{self, no_quorum};
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::operations::cluster::checks::{check_responding, confirm_stranding};
+use crate::operations::key::enrolled;
+use crate::operations::next_steps::{self, no_quorum};
 use crate::ui::{Prompt, Style, Text, output, prompt, terminal};
 
 const LIFETIME: Duration = Duration::from_secs(24 * 3600);
