@@ -88,8 +88,7 @@ impl Reconciler {
             .map(|(id, _)| id);
         self.previous_commit = metrics.local_committed.map(|id| (id, Instant::now()));
 
-        // Raft allows only one uncommitted membership change at a time.
-        if metrics.membership_config != metrics.committed_membership_config {
+        if !can_choose_step(metrics) {
             return None;
         }
 
@@ -149,6 +148,17 @@ impl Reconciler {
         }
         removable
     }
+}
+
+/// Returns whether the applied state is as recent as Raft's membership, and as everything that
+/// earlier leaders committed. Otherwise, it could ask for the previous voters and undo a change.
+///
+/// An applied membership is also committed, which Raft requires before the next change.
+fn can_choose_step(metrics: &RaftMetrics<Types>) -> bool {
+    let has_applied_own_term = metrics
+        .last_applied
+        .is_some_and(|id| id.leader_id.term == metrics.current_term);
+    has_applied_own_term && metrics.last_applied >= *metrics.membership_config.log_id()
 }
 
 #[derive(Debug, Eq, PartialEq)]
@@ -318,9 +328,11 @@ fn is_voter(membership: &Membership, id: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use openraft::StoredMembership;
     use rules::member::Fingerprint;
 
     use super::*;
+    use crate::peers::candidate_filter::tests::id;
     use NodeStatus::{Joining, Leaving, Removed, Voter};
 
     fn member(id: u64) -> Member {
@@ -357,6 +369,28 @@ mod tests {
             NodeId(1),
             &removable.iter().copied().map(NodeId).collect(),
         )
+    }
+
+    #[test]
+    fn a_leader_applies_its_log_before_it_chooses_a_step_r38() {
+        let in_term_2 = |changed_at, last_applied| {
+            let membership = Arc::new(StoredMembership::new(changed_at, Membership::default()));
+            can_choose_step(&RaftMetrics {
+                current_term: 2,
+                last_applied,
+                membership_config: Arc::clone(&membership),
+                committed_membership_config: membership,
+                ..RaftMetrics::new_initial(NodeId(1))
+            })
+        };
+
+        assert!(!in_term_2(id(1, 5), None));
+        assert!(!in_term_2(id(1, 5), id(1, 4)));
+        assert!(!in_term_2(id(1, 5), id(1, 6)));
+        assert!(in_term_2(id(1, 5), id(2, 8)));
+
+        assert!(!in_term_2(id(2, 9), id(2, 8)));
+        assert!(in_term_2(id(2, 9), id(2, 9)));
     }
 
     #[test]
