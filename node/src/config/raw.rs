@@ -100,8 +100,9 @@ impl RawConfig {
         let audit_file = resolve_outside(self.audit_file, "audit_file", &data_dir, checker);
         let peers_listen = self.peers.listen.unwrap_or(PEERS_LISTEN);
         let peers_address = peers_address(self.peers.address, peers_listen, checker);
-        let device_timeout = self.times.device_timeout(checker);
-        let keystores = keystore::check(self.keystore, &data_dir, device_timeout, checker);
+        self.times.resolve_device_timeout(checker);
+        let keystores =
+            keystore::check(self.keystore, &data_dir, self.times.device_timeout, checker);
 
         let config = Config {
             name: self.name,

@@ -427,7 +427,7 @@ impl Situation {
             return false;
         };
 
-        let timeout = self.times.sign_timeout.max(Times::DEVICE_TIMEOUT);
+        let timeout = self.times.device_timeout;
         let own = self.latencies.keystore(self.leader).unwrap_or_default();
         needed > timeout.max(self.keystore_patience(own))
     }

@@ -12,7 +12,7 @@ use super::policy::decide;
 use super::*;
 use crate::cluster::Capabilities;
 use crate::cluster::view::latency::Latencies;
-use crate::config::Times;
+use crate::config::{Config, Times};
 use crate::hello::Latency;
 
 const ACTIVE: u8 = 1;
@@ -488,6 +488,26 @@ fn every_device_gets_its_turn() {
             "equally slow devices",
             devices().keystore(1, 1_300).keystore(2, 1_300).after(HOUR),
             to(2, Rotation),
+        ),
+    ]);
+}
+
+#[test]
+fn rotation_judges_a_device_by_the_configured_timeout() {
+    let with_settings = |settings: &str| {
+        let text = format!("data_dir = '/data'\npeers.address = 'n1:7101'\n{settings}");
+        Situation {
+            times: Config::parse(&text, "/node.toml".as_ref()).unwrap().times,
+            ..devices().keystore(1, 5).keystore(2, 900).after(HOUR)
+        }
+    };
+
+    check(&[
+        ("default", with_settings(""), to(2, Rotation)),
+        (
+            "lowered",
+            with_settings("times.sign_timeout_ms = 600"),
+            to(2, Trial),
         ),
     ]);
 }

@@ -62,7 +62,9 @@ fn assert_shows_defaults(file: &Path, text: &str) {
         uncommented.contains("\nheartbeat_ms = 100\n")
             && uncommented.contains("\nformat = \"text\"\n")
     );
-    let defaults = Config::parse(&uncommented, Path::new(FILE)).unwrap();
+    let mut defaults = Config::parse(&uncommented, Path::new(FILE)).unwrap();
+    // The example shows the default of `sign_timeout_ms` for HSMs, and describes that for devices.
+    defaults.times.device_timeout = Times::DEVICE_TIMEOUT;
     assert_eq!(defaults, config, "{}", file.display());
 }
 
