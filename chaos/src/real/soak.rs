@@ -28,7 +28,8 @@ use super::error::ScenarioError;
 use super::machine::{DiskKind, NODES};
 use super::network::{LOAD_BALANCER, NEEDS_WITH_FUSE, Routing};
 use super::runner::{ScenarioRunner, find_unexpected_response, violations};
-use super::test_keys::{CHAIN, FIRST_LEVEL};
+use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
+use super::world::World;
 use super::{Args, remove_old_results};
 use crate::baker::{LEVEL_TIME, LevelResult};
 use crate::results::{Origin, results_dir};
@@ -166,9 +167,26 @@ async fn start_cluster(
     let keys = context.test_keys();
     context.record_run_start(&keys);
     context.world_mut()?.form_cluster(LONG_LIVED, &keys).await?;
+    raise_first_levels(context.world()?, &keys).await?;
     context.connect_baker_host().await?;
 
     Baking::start(context, chain)
+}
+
+/// Raises each key's first level, as an observation period would. A replayed `key apply` then
+/// declares a lower level than the enrolled one.
+async fn raise_first_levels(world: &World, keys: &[TestKey]) -> Result<(), ScenarioError> {
+    let chain = format!("{CHAIN}={}", FIRST_LEVEL.saturating_add(1));
+    for key in keys {
+        let hash = key.public_key.hash().to_string();
+        world
+            .quorate(
+                LONG_LIVED,
+                &["key", "edit", &hash, "--chain", &chain, "--yes"],
+            )
+            .await?;
+    }
+    Ok(())
 }
 
 struct Soak<'a> {
@@ -177,7 +195,7 @@ struct Soak<'a> {
     program: &'a Path,
     baking: Baking,
     observed: &'a mut Observations,
-    /// How many levels `observed` contains.
+    /// How many levels have been added to `observed`, or skipped while all machines were off.
     counted_levels: usize,
 }
 
@@ -186,31 +204,80 @@ impl Soak<'_> {
         self.baking.bake_level().await?;
         self.upgrade().await?;
         let earlier_refusals = self.baking.refused_conflicts();
+        self.inject_on_cluster(FaultKind::NewerVersion).await?;
+
+        // A joint power cut restarts the long-lived node too, so it comes before the first sample
+        // and after the last one.
+        self.inject_on_cluster(FaultKind::JointPowerCut).await?;
 
         while !end.has_expired() || !plan.has_completed_round() {
             let (leader, mut followers) = self.wait_for_next_fault().await?;
             let fault = plan.next(leader, &mut self.context.random);
-            followers.retain(|machine| fault.kind.is_slow() || *machine != LONG_LIVED);
+            followers.retain(|machine| !fault.kind.stops_node() || *machine != LONG_LIVED);
             let machine = if fault.on_leader {
                 leader
             } else {
                 self.context.pick_node(&followers)?
             };
+            let (fault, machine) = self.aim_at_first_node(fault, machine).await?;
             self.inject(fault, machine).await?;
 
             let sample = Sample::take(self.context.world()?, self.counted_levels)?;
             self.observed.samples.push(sample);
-            let refusals = self.baking.refused_conflicts();
-            self.observed.refused_conflicts = refusals.saturating_sub(earlier_refusals);
         }
+        self.inject_on_cluster(FaultKind::JointPowerCut).await?;
 
         self.context.record_healed(&NODES);
         self.baking.bake_level().await?;
         self.baking.stop().await;
+        let refusals = self.baking.refused_conflicts();
+        self.observed.refused_conflicts = refusals.saturating_sub(earlier_refusals);
         self.count_quiet_levels();
         self.context.record_states(&NODES).await?;
         self.observed.still_records_signatures = self.has_recorded_attestation().await?;
         Ok(())
+    }
+
+    async fn inject_on_cluster(&mut self, kind: FaultKind) -> Result<(), ScenarioError> {
+        let (leader, _) = self.wait_for_next_fault().await?;
+        self.inject(Fault::without_role(kind), leader).await
+    }
+
+    /// Directs a slow first node at the machine that is receiving the requests. A slow link that
+    /// happens to hit that machine is the same fault.
+    async fn aim_at_first_node(
+        &self,
+        fault: Fault,
+        machine: u64,
+    ) -> Result<(Fault, u64), ScenarioError> {
+        if !matches!(fault.kind, FaultKind::SlowLink | FaultKind::SlowFirstNode) {
+            return Ok((fault, machine));
+        }
+
+        let world = self.context.world()?;
+        let deadline = Deadline::after(RECOVERY_TIMEOUT);
+        let first = loop {
+            let entry_node = self.baking.client.entry_node().await;
+            if let Some(first) = NODES
+                .into_iter()
+                .find(|machine| Some(world.node_id(*machine)) == entry_node)
+            {
+                break first;
+            }
+            if deadline.has_expired() {
+                return Err(ScenarioError::step("the load balancer reaches no member"));
+            }
+            sleep(STATUS_INTERVAL).await;
+        };
+
+        if fault.kind == FaultKind::SlowLink && machine != first {
+            return Ok((fault, machine));
+        }
+        let fault = Fault {
+            kind: FaultKind::SlowFirstNode,
+            on_leader: world.leader().await? == first,
+        };
+        Ok((fault, first))
     }
 
     /// Upgrades the followers and then the leader, as the manual recommends.
@@ -284,10 +351,18 @@ impl Soak<'_> {
 
         let injection = Injection {
             context: self.context,
+            baker: &self.baking.client,
             fault,
             machine,
         };
         let details = injection.run(self.program).await?;
+        if fault.kind == FaultKind::JointPowerCut {
+            // Only the levels that start once the machines are back can be signed.
+            self.counted_levels = self.baking.started_levels();
+        }
+        let world = self.context.world()?;
+        self.baking
+            .set_members(NODES.map(|machine| world.node_id(machine)));
 
         // The first faults are the upgrades, and versions differ until the last of them.
         let is_upgrading = number < NODES.len();

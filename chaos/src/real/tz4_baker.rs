@@ -1,6 +1,7 @@
 //! Sends the requests of the [standard baker](crate::baker) over HTTP, and records them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use checker::history::Event;
 use cli::dev::message::consensus;
@@ -25,6 +26,7 @@ pub(crate) struct Tz4Baker {
     pub(super) consensus: PublicKey,
     companion: PublicKey,
     authorized_key: SecretKey,
+    signature_version: AtomicU8,
     journal: Arc<Journal>,
     /// Only HAProxy knows which node receives a request, so the history always names this member.
     member: u64,
@@ -36,7 +38,7 @@ pub(crate) struct LevelRequests<'a> {
     pub(super) at: LevelRound,
     /// Also determines the payload, so that different clients conflict.
     pub(super) client: u64,
-    /// The machine that HAProxy should prefer.
+    /// The ID of the node that HAProxy should prefer.
     pub(super) node: Option<u64>,
     /// Where to publish the preattestation.
     pub(super) chain: Option<&'a MockOctezNode>,
@@ -73,6 +75,7 @@ impl Tz4Baker {
             companion: companion.public_key.clone(),
             authorized_key: SecretKey::parse(BAKER_SECRET)
                 .map_err(|error| ScenarioError::step(error.to_string()))?,
+            signature_version: AtomicU8::new(3),
             journal: Arc::default(),
             member: 0,
         })
@@ -86,6 +89,10 @@ impl Tz4Baker {
             node: None,
             chain: None,
         }
+    }
+
+    pub(super) fn set_signature_version(&self, version: u8) {
+        self.signature_version.store(version, Ordering::Relaxed);
     }
 
     /// Returns how many signing requests have received status 502.
@@ -139,8 +146,9 @@ impl LevelRequests<'_> {
         let authentication = baker
             .authorized_key
             .sign(&authentication_message(&hash, &bytes));
+        let version = baker.signature_version.load(Ordering::Relaxed);
         let url = format!(
-            "{}/keys/{hash}?version=3&authentication={authentication}",
+            "{}/keys/{hash}?version={version}&authentication={authentication}",
             baker.url
         );
         let mut post = baker.http.post(url).json(&hex::encode(&bytes));

@@ -1,5 +1,7 @@
 //! Runs the [standard baker](crate::baker), and a second one that contradicts it.
 
+use std::iter;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cli::dev::deadline::Deadline;
@@ -31,7 +33,9 @@ struct Progress {
 
 /// The running bakers. Dropping it stops them.
 pub(super) struct Baking {
+    pub(super) client: Arc<Tz4Baker>,
     progress: watch::Receiver<Progress>,
+    members: watch::Sender<[u64; 3]>,
     task: JoinSet<()>,
 }
 
@@ -40,25 +44,32 @@ impl Baking {
         context: &ScenarioContext,
         chain: MockOctezNode,
     ) -> Result<Self, ScenarioError> {
-        let client = Tz4Baker::new(context, LONG_LIVED)?;
+        let client = Arc::new(Tz4Baker::new(context, LONG_LIVED)?);
         let delegate = client.consensus.hash();
         chain.facts().baker = Some((delegate, delegate));
 
         let (sender, progress) = watch::channel(Progress::default());
+        let members = watch::Sender::new(NODES);
         let baker = Baker {
-            client,
+            client: Arc::clone(&client),
             chain,
             progress: sender,
+            members: members.subscribe(),
         };
 
         let mut task = JoinSet::new();
         task.spawn(baker.run());
-        Ok(Self { progress, task })
+        Ok(Self {
+            client,
+            progress,
+            members,
+            task,
+        })
     }
 
     /// Waits until the next level starts, and returns the number of levels before it.
     pub(super) async fn next_level(&mut self) -> Result<usize, ScenarioError> {
-        let started = self.progress.borrow().started_levels;
+        let started = self.started_levels();
         self.progress
             .wait_for(|progress| progress.started_levels > started)
             .await
@@ -76,6 +87,15 @@ impl Baking {
             .map_err(|_closed| ScenarioError::step("the baker has stopped"))
     }
 
+    /// Tells the second baker the current node IDs, by which the load balancer names its servers.
+    pub(super) fn set_members(&self, ids: [u64; 3]) {
+        self.members.send_replace(ids);
+    }
+
+    pub(super) fn started_levels(&self) -> usize {
+        self.progress.borrow().started_levels
+    }
+
     pub(super) fn results(&self) -> Vec<LevelResult> {
         self.progress.borrow().results.clone()
     }
@@ -90,9 +110,10 @@ impl Baking {
 }
 
 struct Baker {
-    client: Tz4Baker,
+    client: Arc<Tz4Baker>,
     chain: MockOctezNode,
     progress: watch::Sender<Progress>,
+    members: watch::Receiver<[u64; 3]>,
 }
 
 impl Baker {
@@ -100,7 +121,7 @@ impl Baker {
         let mut ticks = interval(LEVEL_TIME);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        for node in NODES.into_iter().cycle() {
+        for node in iter::repeat_with(|| *self.members.borrow()).flatten() {
             let head = self.chain.facts().level;
             let Some(level) = Level::new(head.saturating_add(1)) else {
                 return;

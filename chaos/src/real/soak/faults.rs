@@ -6,6 +6,7 @@ use std::{fs, mem};
 
 use lossyfs::FsyncDelay;
 use node::run::audit::monotonic_us;
+use raft_store::disk;
 use rand::RngExt as _;
 use rustix::process::Signal;
 use tokio::time::sleep;
@@ -15,14 +16,27 @@ use crate::baker::LEVEL_TIME;
 use crate::real::context::ScenarioContext;
 use crate::real::copies;
 use crate::real::error::ScenarioError;
+use crate::real::machine::NODES;
+use crate::real::test_keys::{BAKER_PUBLIC_KEY, CHAIN, FIRST_LEVEL};
+use crate::real::tz4_baker::Tz4Baker;
 use crate::real::world::STEP_TIMEOUT;
 
 /// Long enough to tell a cluster that loses one level from one that keeps losing them.
 const SLOW_TIME: Duration = LEVEL_TIME.saturating_mul(5);
 const DOWNTIME_MAX: Duration = LEVEL_TIME.saturating_mul(2);
 
+/// Long enough to count as a stall, but not as a hung disk.
+const STALL_TIME: Duration = Duration::from_millis(1_400);
+/// The period isn't a divisor of the level time, so stalls hit different parts of a level.
+const BETWEEN_STALLS: Duration = Duration::from_millis(3_500);
+const STALLS: u32 = 6;
+
+/// The first version that 0.8.0 refuses for a tz4 key.
+const NEWER_SIGNATURE_VERSION: u8 = 4;
+
 pub(super) struct Injection<'a> {
     pub(super) context: &'a mut ScenarioContext,
+    pub(super) baker: &'a Tz4Baker,
     pub(super) fault: Fault,
     pub(super) machine: u64,
 }
@@ -35,10 +49,17 @@ impl Injection<'_> {
             FaultKind::Upgrade => self.upgrade(program).await?,
             FaultKind::Restart => self.restart().await?,
             FaultKind::Kill => self.kill().await?,
-            FaultKind::SlowLink => self.slow_link().await?,
+            FaultKind::SlowLink | FaultKind::SlowFirstNode => self.slow_link().await?,
             FaultKind::SlowDisk => self.slow_disk().await?,
-            // Restoring the disk adds these two to the history.
-            FaultKind::PowerCut => return self.power_cut().await,
+            FaultKind::Stalls => self.stall_disk().await?,
+            FaultKind::ReplayedApply => self.replay_apply().await?,
+            FaultKind::NewerVersion => {
+                self.baker.set_signature_version(NEWER_SIGNATURE_VERSION);
+                format!("requests use version {NEWER_SIGNATURE_VERSION} from now on")
+            }
+            // Restoring the disks adds these to the history.
+            FaultKind::PowerCut => return self.power_cut(&[self.machine]).await,
+            FaultKind::JointPowerCut => return self.power_cut(&NODES).await,
             FaultKind::Replacement => return self.replace().await,
         };
 
@@ -90,14 +111,14 @@ impl Injection<'_> {
         Ok(proof)
     }
 
-    async fn power_cut(&mut self) -> Result<String, ScenarioError> {
-        let proof = self.power_cycle().await?;
-        self.context.world_mut()?.start(&[self.machine])?;
+    async fn power_cut(&mut self, machines: &[u64]) -> Result<String, ScenarioError> {
+        let proof = self.power_cycle(machines).await?;
+        self.context.world_mut()?.start(machines)?;
         Ok(proof)
     }
 
     async fn replace(&mut self) -> Result<String, ScenarioError> {
-        let proof = self.power_cycle().await?;
+        let proof = self.power_cycle(&[self.machine]).await?;
         copies::clear(&self.context.process(self.machine)?.data_dir())?;
 
         let world = self.context.world_mut()?;
@@ -109,12 +130,14 @@ impl Injection<'_> {
     }
 
     /// Unlike the scenarios, this doesn't insist on unsynced writes, because the disk is often idle.
-    async fn power_cycle(&mut self) -> Result<String, ScenarioError> {
+    async fn power_cycle(&mut self, machines: &[u64]) -> Result<String, ScenarioError> {
         let began_us = monotonic_us();
-        self.context.disk(self.machine)?.cut_power();
-        let cut =
-            self.context
-                .kill_after_cut(&self.fault.to_string(), &[self.machine], began_us)?;
+        for machine in machines {
+            self.context.disk(*machine)?.cut_power();
+        }
+        let cut = self
+            .context
+            .kill_after_cut(&self.fault.to_string(), machines, began_us)?;
         let proof = self.stay_down().await;
 
         let survival = self.context.draw_survival();
@@ -158,6 +181,59 @@ impl Injection<'_> {
             return Err(self.no_effect("no fsync was delayed"));
         }
         Ok(format!("{} ms more for {slowed} fsyncs", delay.as_millis()))
+    }
+
+    async fn stall_disk(&self) -> Result<String, ScenarioError> {
+        let disk = self.context.disk(self.machine)?;
+        let slowed_before = disk.stats().slowed;
+        for _ in 0..STALLS {
+            disk.set_fsync_delay(FsyncDelay::Fixed(STALL_TIME));
+            sleep(STALL_TIME).await;
+            disk.set_fsync_delay(FsyncDelay::Not);
+            sleep(BETWEEN_STALLS).await;
+        }
+
+        let slowed = disk.stats().slowed.saturating_sub(slowed_before);
+        if slowed == 0 {
+            return Err(self.no_effect("no fsync stalled"));
+        }
+        Ok(format!("{slowed} fsyncs stalled"))
+    }
+
+    /// Applies the policies with which the keys were first enrolled, as a repeated playbook would.
+    async fn replay_apply(&self) -> Result<String, ScenarioError> {
+        let mut text = String::new();
+        for key in self.context.test_keys() {
+            text.push_str(&format!(
+                "[[key]]\n\
+                 public_key = '{}'\n\
+                 role = '{}'\n\
+                 chains = {{ {CHAIN} = {FIRST_LEVEL} }}\n\
+                 authorized_keys = ['{BAKER_PUBLIC_KEY}']\n",
+                key.public_key, key.role
+            ));
+        }
+        let file = self.context.directory().join("keys.toml");
+        disk::write_atomically(&file, &[text.as_bytes()]).map_err(ScenarioError::file(&file))?;
+
+        let before = self.generations().await?;
+        let arguments = ["key", "apply", "--yes", &file.to_string_lossy()];
+        self.context
+            .world()?
+            .quorate(self.machine, &arguments)
+            .await?;
+        if self.generations().await? != before {
+            return Err(ScenarioError::step("a replayed `key apply` changed a key"));
+        }
+        Ok("changed no key".to_owned())
+    }
+
+    async fn generations(&self) -> Result<Vec<u64>, ScenarioError> {
+        let (_, keys) = self.context.world()?.keys(self.machine).await?;
+        Ok(keys
+            .into_iter()
+            .filter_map(|key| Some(key.enrolled?.generation))
+            .collect())
     }
 
     /// Draws 0.1 to 3.2 s on a logarithmic scale, which covers both sides of every timeout.

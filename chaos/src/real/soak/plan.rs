@@ -6,7 +6,7 @@ use rand::seq::SliceRandom as _;
 use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
 
-/// The machine that is never stopped after the upgrade, because a restart would hide a leak. It
+/// The machine that is never stopped during the rounds, because a restart would hide a leak. It
 /// isn't the first one, which HAProxy prefers, so that HAProxy still has to fail over.
 pub(super) const LONG_LIVED: u64 = 2;
 
@@ -19,21 +19,56 @@ pub(super) enum FaultKind {
     Replacement,
     SlowLink,
     SlowDisk,
+    Stalls,
+    SlowFirstNode,
+    ReplayedApply,
+    NewerVersion,
+    JointPowerCut,
 }
 
 impl FaultKind {
-    const REPEATABLE: [Self; 6] = [
+    /// Each round injects these once on the leader and once on a follower.
+    const PER_ROLE: [Self; 8] = [
         Self::Restart,
         Self::Kill,
         Self::PowerCut,
         Self::Replacement,
         Self::SlowLink,
         Self::SlowDisk,
+        Self::Stalls,
+        Self::ReplayedApply,
     ];
 
-    /// Returns whether the fault slows a node down instead of stopping it.
-    pub(super) const fn is_slow(self) -> bool {
-        matches!(self, Self::SlowLink | Self::SlowDisk)
+    pub(super) const fn stops_node(self) -> bool {
+        match self {
+            Self::Upgrade
+            | Self::Restart
+            | Self::Kill
+            | Self::PowerCut
+            | Self::Replacement
+            | Self::JointPowerCut => true,
+            Self::SlowLink
+            | Self::SlowDisk
+            | Self::Stalls
+            | Self::SlowFirstNode
+            | Self::ReplayedApply
+            | Self::NewerVersion => false,
+        }
+    }
+
+    /// Returns how many levels one such fault may cost.
+    pub(super) const fn lost_levels_max(self) -> usize {
+        match self {
+            Self::SlowFirstNode => 3,
+            Self::SlowLink | Self::SlowDisk | Self::Stalls | Self::JointPowerCut => 1,
+            Self::Upgrade
+            | Self::Restart
+            | Self::Kill
+            | Self::PowerCut
+            | Self::Replacement
+            | Self::ReplayedApply
+            | Self::NewerVersion => 0,
+        }
     }
 }
 
@@ -41,6 +76,16 @@ impl FaultKind {
 pub(super) struct Fault {
     pub(super) kind: FaultKind,
     pub(super) on_leader: bool,
+}
+
+impl Fault {
+    /// Creates a fault that doesn't choose its machine by role.
+    pub(super) const fn without_role(kind: FaultKind) -> Self {
+        Self {
+            kind,
+            on_leader: false,
+        }
+    }
 }
 
 impl fmt::Display for Fault {
@@ -53,6 +98,11 @@ impl fmt::Display for Fault {
             FaultKind::Replacement => "replacement of",
             FaultKind::SlowLink => "slow link on",
             FaultKind::SlowDisk => "slow disk on",
+            FaultKind::Stalls => "disk stalls on",
+            FaultKind::ReplayedApply => "replayed key apply on",
+            FaultKind::SlowFirstNode => "slow first node, which is",
+            FaultKind::NewerVersion => return formatter.write_str("newer signature version"),
+            FaultKind::JointPowerCut => return formatter.write_str("joint power cut"),
         };
         let role = if self.on_leader {
             "the leader"
@@ -74,9 +124,10 @@ impl Plan {
     /// Selects the faults whose names contain one of `only`, or all faults if it's empty. Returns
     /// `None` if nothing matches.
     pub(super) fn new(only: &[String]) -> Option<Self> {
-        let faults: Vec<_> = FaultKind::REPEATABLE
+        let faults: Vec<_> = FaultKind::PER_ROLE
             .into_iter()
             .flat_map(|kind| [true, false].map(|on_leader| Fault { kind, on_leader }))
+            .chain([Fault::without_role(FaultKind::SlowFirstNode)])
             .filter(|fault| {
                 only.is_empty() || only.iter().any(|part| fault.to_string().contains(part))
             })
@@ -99,7 +150,7 @@ impl Plan {
         }
 
         let is_possible =
-            |fault: &Fault| fault.kind.is_slow() || !fault.on_leader || leader != LONG_LIVED;
+            |fault: &Fault| !fault.kind.stops_node() || !fault.on_leader || leader != LONG_LIVED;
         let Some(index) = self.remaining.iter().position(is_possible) else {
             // Every remaining fault would stop the long-lived node, so make it step down.
             return Fault {
@@ -133,12 +184,12 @@ mod tests {
         assert!(
             faults
                 .iter()
-                .all(|fault| fault.kind.is_slow() || !fault.on_leader)
+                .all(|fault| !fault.kind.stops_node() || !fault.on_leader)
         );
         assert!(!plan.has_completed_round());
 
         faults.extend((0..4).map(|_| plan.next(1, &mut random)));
         assert!(plan.has_completed_round());
-        assert_eq!(faults.len(), 12);
+        assert_eq!(faults.len(), 17);
     }
 }

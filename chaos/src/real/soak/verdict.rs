@@ -58,7 +58,7 @@ impl Observations {
         for (number, episode) in (1_usize..).zip(&self.episodes) {
             let name = format!("Fault {number} ({}; {})", episode.fault, episode.details);
             let lost = count_lost(&episode.levels);
-            if lost > usize::from(episode.fault.kind.is_slow()) {
+            if lost > episode.fault.kind.lost_levels_max() {
                 failures.push(format!(
                     "{name} lost {lost} of {} levels",
                     episode.levels.len()
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slow_fault_may_lose_a_level() {
+    fn each_fault_has_its_own_allowance_of_lost_levels() {
         for (kind, allowed) in [
             (FaultKind::Upgrade, 0),
             (FaultKind::Restart, 0),
@@ -155,6 +155,11 @@ mod tests {
             (FaultKind::Replacement, 0),
             (FaultKind::SlowLink, 1),
             (FaultKind::SlowDisk, 1),
+            (FaultKind::Stalls, 1),
+            (FaultKind::SlowFirstNode, 3),
+            (FaultKind::ReplayedApply, 0),
+            (FaultKind::NewerVersion, 0),
+            (FaultKind::JointPowerCut, 1),
         ] {
             assert!(passes(|run| run.episodes = vec![episode(kind, allowed)]));
             // One fault can't use the allowance of another.
