@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use tezos::message::{DecodeError, Preattestation, SignableMessage};
+use tezos::message::{DecodeError, Preattestation, SignableMessage, is_known_protocol};
 use tezos::{Ballot, ChainId, Curve, Kind, OperationName, PublicKeyHash};
 
 use crate::cases::{self, bytes, number, text};
@@ -183,4 +183,33 @@ fn a_socket_frame_of_octez_has_a_message_and_a_key_hash() {
         let decoded = SignableMessage::decode(hash.curve(), frame[30..].to_vec()).unwrap();
         assert!(matches!(decoded, SignableMessage::Consensus(operation) if operation.bls_mode()));
     }
+}
+
+#[test]
+fn only_unrecognized_messages_suggest_an_upgrade() {
+    let suggests_upgrade = |bytes: &[u8]| {
+        SignableMessage::decode(Curve::Ed25519, bytes.to_vec())
+            .unwrap_err()
+            .may_need_newer_protocol()
+    };
+
+    // An unknown magic byte, and a block with an unknown layout.
+    assert!(suggests_upgrade(&[0x14]));
+    assert!(suggests_upgrade(&[0x11, 0]));
+
+    assert!(!suggests_upgrade(&[]));
+    for refused_magic in [0x01, 0x02, 0x04, 0x05] {
+        assert!(!suggests_upgrade(&[refused_magic]), "{refused_magic}");
+    }
+}
+
+#[test]
+fn a_protocol_is_known_only_by_its_full_hash() {
+    assert!(is_known_protocol(
+        "PtTALLiNtPec7mE7yY4m3k26J8Qukef3E3ehzhfXgFZKGtDdAXu"
+    ));
+    assert!(!is_known_protocol("PtTALLiN"));
+    assert!(!is_known_protocol(
+        "ProtoALphaALphaALphaALphaALphaALphaALphaALphaDdp3zK"
+    ));
 }
