@@ -108,6 +108,13 @@ fn main() -> ExitCode {
     }
     scenarios.extend(OPERATOR_RUNS.map(|(name, steps)| Scenario::operator(name, steps)));
 
+    for sample in SAMPLE_SCENARIOS {
+        let exists = scenarios
+            .iter()
+            .any(|scenario| scenario.name.contains(&format!("::{sample}")));
+        assert!(exists, "no scenario begins with {sample:?}");
+    }
+
     // `run-tests` reads the ignore reasons with `--bench`, which runs no test. Unlike Rust's own
     // harness, this one would omit them.
     if mem::take(&mut arguments.bench) {
@@ -142,7 +149,7 @@ impl Scenario {
         Self {
             name: format!("run::{name}"),
             command,
-            ignore_reason: Some(reasons.join("; ")),
+            ignore_reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
         }
     }
 
