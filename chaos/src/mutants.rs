@@ -1,4 +1,4 @@
-//! Checks that the simulator detects every mutant, which is a deliberate bug in the signer.
+//! Checks that the simulator detects every [mutant](rules::mutant).
 //!
 //! A mutant is caught when a schedule that otherwise passes violates an invariant, makes a node
 //! exit unexpectedly, or panics.

@@ -84,7 +84,7 @@ pub struct ViolationRecord {
     pub text: String,
 }
 
-/// The result of searching for a mutant, which is a deliberate bug in the signer.
+/// The result of searching for a [mutant](rules::mutant).
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct MutantResult {

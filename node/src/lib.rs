@@ -4,7 +4,7 @@
 //! README.
 //!
 //! **Invariant:** the modules are layered, and each imports only from the layers below it.
-//! `tests/imports.rs` defines and enforces the order.
+//! `tests/tidy/imports.rs` defines and enforces the order.
 
 pub mod admin;
 pub mod admission;

@@ -75,7 +75,8 @@ pub struct Hello {
     pub raw_extensions: BTreeMap<u8, Vec<u8>>,
 }
 
-/// The highest values that a peer has reported. The record survives restarts.
+/// The highest values that a peer has reported, so that a restored or cloned peer can be detected.
+/// The record survives restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRecord {
     fingerprint: Option<Fingerprint>,

@@ -7,8 +7,8 @@
 //!
 //! The guard records only what is already durable, so an intact database can be ahead of it but
 //! never behind. It omits the end of the log, because Raft can legitimately truncate uncommitted
-//! entries. Those entries are covered by RocksDB's *sequence number* instead, which counts writes
-//! and therefore rises even with a truncation.
+//! entries. Those entries are covered by RocksDB's sequence number instead, which rises
+//! even with a truncation.
 
 use std::io;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The file system's logic, independent of the FUSE protocol.
 //!
-//! A [`Disk`] applies each change to the *live* image, which processes see, and queues it as
-//! *pending*. An fsync moves pending changes to the *durable* image. A reboot rebuilds both images
+//! A [`Disk`] applies each change to the [live image](crate), and queues it as
+//! *pending*. An fsync moves pending changes to the durable image. A reboot rebuilds both images
 //! from the durable one, plus whichever pending changes survive.
 //!
 //! **Invariant:** every response comes from the live image, never from the kernel's page cache

@@ -96,7 +96,7 @@ mod tests {
         read(&file)
     }
 
-    /// In the format of `node/src/run/audit/line.rs`.
+    /// In the format of `node/src/run/audit.rs`.
     const APPLIED: &str = r#"{"at_us":7,"event":"applied","node":2,"entry":{"term":3,"index":9},"watermark":{"key":"tz1","chain":"Net","kind":"preattestation","level":5,"round":0,"digest":"aa"},"recorded":null,"time":"2026-11-21T11:00:00Z"}"#;
     const REFUSED: &str = r#"{"at_us":8,"event":"refused","node":2,"entry":null,"key":"tz1","bytes":"12","reason":"below","asked":null,"forwarded_by":null,"time":""}"#;
 

@@ -1,8 +1,7 @@
 //! Works out which delegates a wallet bakes for, and so which keys it needs now or soon.
 //!
-//! A delegate's address is that of its *manager key*, but it can register other keys to bake with,
-//! which are *pending* until a later cycle. A wallet needs those of its delegates' active and
-//! pending keys that are in the [roster](Roster).
+//! A wallet needs those of its delegates' active and [pending](status::DelegateKey::pending) keys
+//! that are in the [roster](Roster).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,8 @@
 //! Signatures are counted from the replicated state every second. The figures that come from the
 //! chain are refreshed once a minute, and missed attestations more often while a key is quiet.
 //!
-//! Nodes share tallies in their hellos, and keep the copy with the highest version. A *poll* is the
-//! refresh that happens once a minute, and a key is *quiet* while it attests no new levels.
+//! Nodes share tallies in their hellos, and keep the copy with the highest version.
+//! [`super::misses`] defines polls and quiet keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -20,7 +20,8 @@ pub(super) struct Outstanding {
     pub(super) auditor: Auditor,
 }
 
-/// Keeps a request registered as outstanding until the ticket is dropped.
+/// Keeps a request registered as outstanding until the ticket is dropped, so that a command such as
+/// disabling a key can wait for the request.
 #[derive(Debug)]
 pub(super) struct Ticket {
     id: u64,

@@ -1,7 +1,8 @@
 //! Queues the requests to one upstream signer, and tracks whether it is reachable and healthy.
 //!
-//! An *outage* lasts from a request that gets no timely response until the next response. During
-//! one, signing requests fail immediately, and only health checks reach the signer.
+//! An [outage](super::state) lasts from a request that gets no timely response until the next
+//! response. During one, signing requests fail immediately, and only health checks reach the
+//! signer.
 //!
 //! A request has two time limits. After `Device::timeout`, its caller gives up so that another node
 //! can sign. The request itself keeps the queue locked until `RESPONSE_TIME_MAX`, because the
