@@ -169,7 +169,7 @@ groups:
           summary: Quorate is receiving messages that it cannot decode
           description: >-
             If a new protocol was just activated, upgrade to the latest version of Quorate. See
-            docs/reference/protocols.md.
+            /usr/share/doc/quorate/protocols.md.
 
       - alert: QuorateBakerSilent
         expr: |

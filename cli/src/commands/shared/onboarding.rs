@@ -64,7 +64,7 @@ pub(in crate::commands) struct KeySourceArgs {
     password_file: Option<PathBuf>,
     /// Address of this machine's hardware signer, such as `http://127.0.0.1:20190`
     ///
-    /// On an existing member, `quorate setup --signer none` makes it a voting-only node.
+    /// On a member without keys, `quorate setup --signer none` makes it a voting-only node.
     #[arg(long, value_name = "ADDRESS")]
     signer: Option<SignerChoice>,
 }
