@@ -311,10 +311,12 @@ async fn finish(
     if is_listed && recovery_files::has_disk_export(machine)? {
         forget(&node, Some(&config.peers_address), Prompt::AssumeYes).await?;
     }
+
+    // An archived recovery can't be resumed, so nothing may fail between that and the warnings.
+    let reports = node.keys().await?;
     recovery_files::archive(machine)?;
 
     output::note("");
-    let reports = node.keys().await?;
     for key in old
         .keys
         .keys()
