@@ -41,7 +41,7 @@ const SAMPLE_SCENARIOS: [&str; 2] = ["power cut of all", "a reinstalled node"];
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
-const OPERATOR_RUNS: [(&str, &str); 10] = [
+const OPERATOR_RUNS: [(&str, &str); 11] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",
         "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
@@ -53,6 +53,10 @@ const OPERATOR_RUNS: [(&str, &str); 10] = [
     (
         "a restored node meets the cluster that has recovered it",
         "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
+    ),
+    (
+        "the load balancer still points at an abandoned second cluster",
+        "1 script 1,2,3; 2 wait 1; 3 off 1,2,3; 4 script 4; 5 reinstall 4",
     ),
     (
         "the only remaining node has been fenced",

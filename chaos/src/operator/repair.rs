@@ -169,6 +169,7 @@ impl Operator<'_> {
 
             self.begin("the repair");
             let mut options = self.all_advice()?;
+            options.extend(self.baker_host_advice());
             // Starting nodes doesn't count as the round's one action.
             for (_, number) in options.extract_if(.., |(advice, _)| *advice == Advice::Start) {
                 if let Some(machine) = lab.machine(number) {
@@ -200,6 +201,24 @@ impl Operator<'_> {
             self.report_failed_repair(&tried);
         }
         Ok(())
+    }
+
+    /// Stands in for `quorate check` on the baker host, which the lab doesn't have. If none of the
+    /// load balancer's machines is in a cluster, it advises connecting to a current node. The nodes
+    /// can't point there, because our direct requests look like a working baker to them.
+    fn baker_host_advice(&self) -> Option<(Advice, u8)> {
+        let backends = self.lab.balancer.lock().machines();
+        let judge = self.lab.judge.lock();
+        if judge
+            .views
+            .values()
+            .any(|view| backends.contains(&view.node.machine))
+        {
+            return None;
+        }
+
+        let current = judge.views.values().find(|view| view.has_quorum)?;
+        Some((Advice::UpdateBalancer, current.node.machine))
     }
 
     /// The cluster that a refused recovery leaves behind has no key, so it doesn't count.
