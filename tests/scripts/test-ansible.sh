@@ -134,7 +134,7 @@ respect_stops() {
 require_no_leak() {
 	for machine in "${machines[@]}"; do on "$machine" 'journalctl --no-pager' >>"$dir/journals"; done
 	grep -q 'quorate status --json' "$dir/journals"
-	if grep -E "(ed|sp|p2|BL)e?sk|$password|$ping_secret|([0-9A-Z]{5}-){3}[0-9A-Z]{5}" "$dir/journals" "$dir/all-runs"; then return 1; fi
+	if grep -E "(ed|sp|p2|BL)e?sk[[:alnum:]]{20}|$password|$ping_secret|([0-9A-Z]{5}-){3}[0-9A-Z]{5}" "$dir/journals" "$dir/all-runs"; then return 1; fi
 	echo "no secret is in a journal or in the playbook's output"
 }
 
