@@ -31,6 +31,7 @@ write_inventory() {
 try_playbook() { # try_playbook OPTION...: the output is in $dir/run
 	local status=0
 	ip netns exec "$(name switch)" env LC_ALL=C.UTF-8 ANSIBLE_HOME="$dir/ansible" ANSIBLE_HOST_KEY_CHECKING=no \
+		ANSIBLE_SSH_CONTROL_PATH_DIR="$dir/ssh" \
 		ANSIBLE_SSH_ARGS="-F none -o UserKnownHostsFile=/dev/null -o ControlMaster=auto -o ControlPersist=5s" \
 		ansible-playbook --verbose --user admin --private-key "$dir/id" --inventory "$dir/inventory.yml" \
 		--extra-vars "@$dir/secrets.yml" deploy/ansible/site.yml "$@" </dev/null >"$dir/run" 2>&1 || status=$?
