@@ -3,7 +3,9 @@
 //! `world` feeds the steps to the real planner, review and state machine. `properties` judges each
 //! step by what the key can then sign, without using any of them but the state machine.
 
+mod boundaries;
 mod examples;
+mod plans;
 mod properties;
 mod world;
 

@@ -354,3 +354,11 @@ fn the_number_of_listed_chains_is_limited() {
         })
     );
 }
+
+#[test]
+fn a_copy_of_the_state_for_one_key_omits_only_the_other_keys() {
+    let state = Cluster::with_key(enrollment()).state;
+
+    assert_eq!(state.with_only_key(hash()), state);
+    assert!(state.with_only_key(bls_key().hash()).keys.is_empty());
+}

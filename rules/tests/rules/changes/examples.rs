@@ -14,11 +14,11 @@ use crate::requests::{
     CHAIN, Cluster, OTHER_CHAIN, enrollment_with, hash, level, level_round, listed,
 };
 
-fn cluster_on(chains: Chains) -> Cluster {
+pub(super) fn cluster_on(chains: Chains) -> Cluster {
     Cluster::with_key(enrollment_with(|policy| policy.chains = chains))
 }
 
-fn effect_of_edit(cluster: &Cluster, edit: Edit) -> Effect {
+pub(super) fn effect_of_edit(cluster: &Cluster, edit: Edit) -> Effect {
     let command = OperatorCommand::Edit {
         key: hash(),
         generation: cluster.generation(),
