@@ -158,7 +158,8 @@ person() {
 }
 
 in_terminal() { # in_terminal MACHINE COMMAND: answers its question with yes
-	(sleep 1 && echo yes) | on "$1" "script -qefc '$2' /dev/null"
+	# A command that has no question can exit before the answer, which must not count as its failure.
+	{ (sleep 1 && echo yes) || true; } | on "$1" "script -qefc '$2' /dev/null"
 }
 
 # Only the peer and RPC rules from install.md, so that `connect` must report the baker's.
