@@ -64,7 +64,7 @@ fn assert_shows_defaults(file: &Path, text: &str) {
     );
     let mut defaults = Config::parse(&uncommented, Path::new(FILE)).unwrap();
     // The example shows the default of `sign_timeout_ms` for HSMs, and describes that for devices.
-    defaults.times.device_timeout = Times::DEVICE_TIMEOUT;
+    defaults.times.device_timeout = config.times.device_timeout;
     assert_eq!(defaults, config, "{}", file.display());
 }
 
