@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use raft_store::audit::AuditEvent;
 use raft_store::replica::Replica;
-use rules::command::{ApplyOutcome, OperatorCommand};
+use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use rules::state::EnrolledKey;
@@ -201,7 +201,7 @@ impl ChainMonitor {
             bytes: hex::encode(message.bytes()),
             signature: signature.clone(),
             at_s: cluster.now().as_secs(),
-            // The generation that the key will have once the command below has disabled it.
+            // The generation that the key will have once it has been disabled.
             generation: generation.saturating_add(1),
             shown_by,
         };
@@ -221,22 +221,55 @@ impl ChainMonitor {
              next steps"
         );
 
-        // Record the proof first, because the command can commit even if we never get a reply.
-        self.add_finding(hash, proof);
-        disable_key(hash, generation, cluster, times).await;
+        self.disable_key(hash, proof, cluster, times).await;
         Some(())
     }
-}
 
-async fn disable_key(hash: PublicKeyHash, generation: u64, cluster: &Cluster, times: &Times) {
-    let disable = OperatorCommand::Disable {
-        key: hash,
-        generation,
-    };
-    let committed = cluster.propose(disable, after(times.operator_deadline));
-    match committed.await.map(|committed| committed.outcome) {
-        Ok(ApplyOutcome::Applied { .. }) => {}
-        outcome => tracing::error!(key = %hash, ?outcome, "the key may not be disabled yet"),
+    /// Records a confirmed proof and disables its key.
+    ///
+    /// An operator's command can commit first and take the generation. Its author didn't know about
+    /// the proof, so the stop carries over to the next generation.
+    async fn disable_key(
+        &self,
+        hash: PublicKeyHash,
+        mut proof: OtherSignerProof,
+        cluster: &Cluster,
+        times: &Times,
+    ) {
+        let deadline = after(times.operator_deadline);
+        loop {
+            // Record the proof first, because the command can commit even if we never get a reply.
+            self.add_finding(hash, proof.clone());
+            let disable = OperatorCommand::Disable {
+                key: hash,
+                generation: proof.generation.saturating_sub(1),
+            };
+
+            let committed = cluster.propose(disable, deadline).await;
+            match committed.map(|committed| committed.outcome) {
+                Ok(ApplyOutcome::Applied { .. }) => return,
+                Ok(ApplyOutcome::Refused(Refusal::Generation { actual, .. })) => {
+                    // If that command disabled the key, moving the stop would suspend it until
+                    // our next command commits.
+                    if self.has_stopped(hash, cluster) {
+                        return;
+                    }
+                    proof.generation = actual.saturating_add(1);
+                }
+                outcome => {
+                    tracing::error!(key = %hash, ?outcome, "the key may not be disabled yet");
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Returns whether the key is disabled, with a finding as the recorded reason.
+    fn has_stopped(&self, hash: PublicKeyHash, cluster: &Cluster) -> bool {
+        cluster
+            .replica()
+            .and_then(|replica| replica.state().keys.get(&hash).cloned())
+            .is_some_and(|key| self.records().other_signer_proof(hash, &key).is_some())
     }
 }
 
@@ -423,3 +456,6 @@ async fn confirm_state(replica: &Replica, deadline: Instant) -> Option<()> {
     }
     replica.read_barrier(deadline).await.ok()
 }
+
+#[cfg(test)]
+mod tests;

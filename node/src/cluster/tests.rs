@@ -13,6 +13,8 @@ mod impostors;
 mod leaders;
 mod read_barrier;
 mod restarts;
-mod simulated;
+pub(crate) mod simulated;
 pub(crate) mod simulation;
 mod world;
+
+pub(crate) use world::attestation;

@@ -83,7 +83,7 @@ async fn failover_scenario(world: Arc<World>, signer: TestSigner) -> [Signature;
 }
 
 /// Bootstraps three nodes whose fsyncs take virtual time.
-pub(super) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<NodeId, Node> {
+pub(crate) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<NodeId, Node> {
     let prepare = |node, disk: &MemoryDisk| {
         disk.set_driver(Arc::new(FsyncDriver {
             node,
@@ -94,7 +94,7 @@ pub(super) async fn bootstrapped(world: &Arc<World>) -> BTreeMap<NodeId, Node> {
     bootstrap(world, 3, prepare).await
 }
 
-async fn enroll(node: &Node, public_key: PublicKey) {
+pub(crate) async fn enroll(node: &Node, public_key: PublicKey) {
     let enrollment = OperatorCommand::Enroll(Box::new(Enrollment {
         generation: 0,
         public_key,

@@ -366,7 +366,7 @@ impl World {
 
 /// Returns an attestation without DAL for round 0: magic byte, chain, branch, tag 21, committee
 /// slot, level, round, payload hash (`Operation_repr` in Octez).
-pub(in crate::cluster::tests) fn attestation(level: u32, salt: u8) -> Vec<u8> {
+pub(crate) fn attestation(level: u32, salt: u8) -> Vec<u8> {
     let mut bytes = vec![0x13, 1, 2, 3, 4];
     bytes.extend([salt; 32]);
     bytes.extend([21, 0, 7]);
