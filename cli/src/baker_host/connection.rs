@@ -157,7 +157,13 @@ impl Connection {
             .filter(|text| Some(*text) != old.as_deref());
         if let Some(text) = new {
             write_like(&draft, text, &path)?;
-            services::validate(&draft)?;
+            if let Err(error) = services::validate(&draft) {
+                // The draft inherits any mistake in the operator's file, which is the one to fix.
+                if old.is_some() {
+                    services::validate(&path)?;
+                }
+                return Err(error);
+            }
         }
 
         // The record goes first, because the configuration can be rebuilt from it.

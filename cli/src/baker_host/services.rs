@@ -32,7 +32,7 @@ pub(super) fn validate(config: &Path) -> Result<()> {
         .map(drop)
         .map_err(|error| {
             ExitError::failed(format!(
-                "HAProxy rejected {}, so nothing was changed:\n{error}",
+                "HAProxy cannot start or reload with {}:\n{error}",
                 config.display()
             ))
         })

@@ -90,8 +90,11 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
     }
     host.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
 
-    // Running `connect` again restores a missing node.
+    // Running `connect` again restores a missing node, once HAProxy accepts the rest of the file.
     host.paste("systemctl stop quorate-follow && sed -i 's/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
+    host.paste("echo '    mistake' >>/etc/quorate/haproxy.cfg");
+    host.assert_fails("quorate connect", "[/etc/quorate/haproxy.cfg:");
+    host.paste("sed -i '$d' /etc/quorate/haproxy.cfg");
     host.paste("quorate connect && ! grep n9 /etc/quorate/haproxy.cfg");
 
     // Version 0.7.0 wrote no connection record, so `connect` then needs a node's address. It keeps
