@@ -45,7 +45,7 @@ async fn a_tz4_key_needs_its_companion_key() {
         "enroll --watermarks octez-baker:{} {consensus}",
         wallet.path().display()
     );
-    let missing = "WARNING: no companion key";
+    let missing = "WARNING: no companion key is enabled";
     assert_contains(&run_key_command(&world, &enroll).await, missing);
     let output = run_key_command(&world, &format!("{enroll} {other} --yes")).await;
     assert_contains(&output, "no high watermark for");

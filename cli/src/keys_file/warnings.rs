@@ -101,11 +101,11 @@ fn missing_companion(keys: &[&EnrolledKey]) -> Option<String> {
         format!("one of {}", join_hashes(&attesters))
     };
     Some(format!(
-        "no companion key is enrolled for {affected}. Without one, a tz4 baker misses most \
-         attestations. Import the companion key, and enroll both keys together: `quorate key \
-         enroll KEY --companion tz4...`. If KEY is already enrolled, run `quorate key enroll \
-         tz4... --role companion --chain CHAIN=LEVEL`, where LEVEL is one above the last level \
-         that the old signer signed"
+        "no companion key is enabled for {affected}. Without one, a tz4 baker misses most \
+         attestations. If the cluster doesn't have the companion key, import it, and enroll both \
+         keys together: `quorate key enroll KEY --companion tz4...`. If KEY is already enrolled, \
+         run `quorate key enroll tz4... --role companion --chain CHAIN=LEVEL`, where LEVEL is one \
+         above the last level that the old signer signed"
     ))
 }
 

@@ -26,5 +26,5 @@ pub(crate) fn pending(machine: &Machine) -> Option<Finding> {
             "systemctl restart quorate",
         ));
     }
-    Some(finding.with_fix(fix))
+    Some(finding.with_fix(format!("Restart it to run the new version. {fix}")))
 }

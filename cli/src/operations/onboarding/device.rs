@@ -301,8 +301,9 @@ pub(crate) fn check_has_no_keys(machine: &Machine) -> Result<()> {
     if !is_default || secret_files(&keystores).next().is_some() {
         return Err(ExitError::failed(format!(
             "this node may have keys. To make it a voting-only node anyway, remove each \
-             [[keystore]] from {}, and restart it.",
-            machine.config_file.display()
+             [[keystore]] from {}, and restart it. Any key files will stay on its disk; see {}.",
+            machine.config_file.display(),
+            manual::page("voting-only-node")
         )));
     }
     Ok(())

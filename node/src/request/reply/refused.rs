@@ -208,8 +208,8 @@ impl Refused {
                 requested,
                 watermark,
             } => format!(
-                "{} for key {key} on {chain}; either another baker is using this key, or this \
-                 baker is behind",
+                "{} for key {key} on {chain}; either another baker is using this key, this baker \
+                 is behind, or the watermark was raised too far",
                 not_above(kind, *requested, *watermark)
             ),
             Refusal::Overtaken {
