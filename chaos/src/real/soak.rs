@@ -18,8 +18,9 @@ use cli::dev::deadline::Deadline;
 use node::run::audit::monotonic_us;
 use raft_store::disk;
 use rand::RngExt as _;
+use serde_json::json;
 use test_kit::octez_node::{Facts, MockOctezNode};
-use tezos::Kind;
+use tezos::{Kind, PublicKeyHash};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::config::Settings;
@@ -147,13 +148,12 @@ async fn start_cluster(
     context: &mut ScenarioContext,
     earlier: &Path,
 ) -> Result<Baking, ScenarioError> {
-    let settings = Settings {
-        lines: vec![format!(
-            "octez_node = \"{CHAIN}=http://10.0.0.{LOAD_BALANCER}:{OCTEZ_PORT}\""
-        )],
-        ..Settings::default()
+    let keys = context.test_keys();
+    let [consensus, _companion] = keys.as_slice() else {
+        return Err(ScenarioError::step("the baker needs exactly two keys"));
     };
-    context.create_machines(DiskKind::Lossy, &settings)?;
+    let delegate = consensus.public_key.hash();
+    context.create_machines(DiskKind::Lossy, &setup_settings(delegate))?;
     context.connect(Routing::BakerHost)?;
     for machine in NODES {
         context.install(machine, earlier)?;
@@ -163,14 +163,31 @@ async fn start_cluster(
     network.set_latency_and_loss(&NODES, ROUND_TRIP_MS, 0.0);
     let listener = network.listen(LOAD_BALANCER, OCTEZ_PORT)?;
     let chain = MockOctezNode::start_on(listener, Facts::new(CHAIN, FIRST_LEVEL));
+    chain.facts().baker = Some((delegate, delegate));
+    for key in &keys {
+        let registration = json!({ "active": { "pkh": key.public_key.hash() } });
+        chain.stub(&format!("{delegate}/{}_key", key.role), registration);
+    }
 
-    let keys = context.test_keys();
     context.record_run_start(&keys);
     context.world_mut()?.form_cluster(LONG_LIVED, &keys).await?;
     raise_first_levels(context.world()?, &keys).await?;
     context.connect_baker_host().await?;
 
     Baking::start(context, chain)
+}
+
+/// Returns the settings that `quorate setup` writes. The mock octez-node also receives the pings.
+fn setup_settings(delegate: PublicKeyHash) -> Settings {
+    let mock = format!("http://10.0.0.{LOAD_BALANCER}:{OCTEZ_PORT}");
+    Settings {
+        lines: vec![
+            format!("octez_node = \"{CHAIN}={mock}\""),
+            format!("heartbeat_url = \"{mock}/ping/soak\""),
+            format!("baker = \"{delegate}\""),
+        ],
+        ..Settings::default()
+    }
 }
 
 /// Raises each key's first level, as an observation period would. A replayed `key apply` then

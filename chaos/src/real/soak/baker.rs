@@ -45,8 +45,6 @@ impl Baking {
         chain: MockOctezNode,
     ) -> Result<Self, ScenarioError> {
         let client = Arc::new(Tz4Baker::new(context, LONG_LIVED)?);
-        let delegate = client.consensus.hash();
-        chain.facts().baker = Some((delegate, delegate));
 
         let (sender, progress) = watch::channel(Progress::default());
         let members = watch::Sender::new(NODES);

@@ -9,10 +9,10 @@ use super::plan::Fault;
 use super::resources::{RESOURCES, Sample};
 use crate::baker::LevelResult;
 
-/// Returns whether the test itself causes a problem: it sends conflicting requests, and sets up
-/// neither backups nor monitoring pings.
+/// Returns whether the test itself causes a problem: it sends conflicting requests, and makes no
+/// backups.
 pub(super) const fn is_expected(code: Code, is_upgrading: bool) -> bool {
-    matches!(code, Code::Conflict | Code::NoBackup | Code::NoAlert)
+    matches!(code, Code::Conflict | Code::NoBackup)
         || (is_upgrading && matches!(code, Code::VersionsDiffer))
 }
 
