@@ -16,7 +16,7 @@ macro_rules! release_scripts {
             $(#[test]
             #[$suite]
             fn $test() {
-                super::run_script(concat!("invocations/", $script), super::quorate().as_ref());
+                super::run_on_current_build(concat!("invocations/", $script));
             })*
         }
 
@@ -24,7 +24,7 @@ macro_rules! release_scripts {
             $(#[test]
             #[ignore = "in test-all; needs earlier releases, Node.js and user namespaces"]
             fn $test() {
-                super::run_script(concat!("invocations/", $script), &super::release_build($commit));
+                super::run_on_release(concat!("invocations/", $script), $commit);
             })*
         }
     };
@@ -46,20 +46,35 @@ release_scripts! {
 #[test]
 #[ignore = "needs Node.js and user namespaces"]
 fn risky_invocations_warn_and_a_signer_with_our_key_fails_the_check() {
-    run_script("compatibility/invocations/warnings.sh", quorate().as_ref());
+    run_on_current_build("compatibility/invocations/warnings.sh");
 }
 
 #[test]
 #[ignore = "needs Node.js and user namespaces"]
 fn check_and_setup_advise_reinstalling_the_version_that_wrote_the_data() {
-    run_script(
-        "compatibility/invocations/newer-data.sh",
-        quorate().as_ref(),
-    );
+    run_on_current_build("compatibility/invocations/newer-data.sh");
 }
 
-/// Runs a script, given by its path below `tests`, against `program`.
-fn run_script(script: &str, program: &Path) {
+fn run_on_current_build(script: &str) {
+    if let Err(log) = run_script(script, quorate().as_ref()) {
+        panic!("{script} failed:\n{log}");
+    }
+}
+
+/// A release gets a second attempt, because one pass proves the expectations, and a race in a
+/// released binary can't be fixed. In 4fcf674, `key check` can pass just after an enrollment and
+/// then fail.
+fn run_on_release(script: &str, commit: &str) {
+    let program = release_build(commit);
+    if let Err(first) = run_script(script, &program)
+        && let Err(second) = run_script(script, &program)
+    {
+        panic!("{script} failed twice with {commit}:\n{first}\n{second}");
+    }
+}
+
+/// Runs a script, given by its path below `tests`, against `program`. The error is its output.
+fn run_script(script: &str, program: &Path) -> Result<(), String> {
     for tool in ["curl", "ip", "node", "script"] {
         test_kit::need(tool);
     }
@@ -78,13 +93,12 @@ fn run_script(script: &str, program: &Path) {
         .output()
         .unwrap();
 
+    if output.status.success() {
+        return Ok(());
+    }
+
     let log = [output.stdout, output.stderr].concat();
-    assert!(
-        output.status.success(),
-        "{script} failed with {}:\n{}",
-        program.display(),
-        String::from_utf8_lossy(&log)
-    );
+    Err(String::from_utf8_lossy(&log).into_owned())
 }
 
 fn in_namespaces(program: &str) -> Command {
