@@ -41,6 +41,8 @@ release_scripts! {
     the_script_for_0_7_0: "0.7.0.sh" at "9c812f83",
     #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_0_8_0: "0.8.0.sh" at "ee6df536",
+    #[ignore = "in test-rest; needs Node.js and user namespaces"]
+    the_script_for_0_9_0: "0.9.0.sh" at "44b1745f",
 }
 
 #[test]

@@ -93,6 +93,12 @@ async fn an_upgrade_from_the_newest_release_can_be_rolled_back_under_load_r34() 
 }
 
 #[tokio::test]
+#[ignore = "in test-rest; needs earlier releases"]
+async fn an_upgrade_from_0_8_0_can_be_rolled_back_under_load_r34() {
+    upgrade_and_roll_back(&release_build("ee6df536"), 4).await;
+}
+
+#[tokio::test]
 #[ignore = "in test-all; needs earlier releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
     let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
