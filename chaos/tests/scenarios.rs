@@ -41,7 +41,7 @@ const SAMPLE_SCENARIOS: [&str; 2] = ["power cut of all", "a reinstalled node"];
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
-const OPERATOR_RUNS: [(&str, &str); 11] = [
+const OPERATOR_RUNS: [(&str, &str); 12] = [
     (
         "an old signer bridges the outage, and is still running during the recovery",
         "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
@@ -81,6 +81,10 @@ const OPERATOR_RUNS: [(&str, &str); 11] = [
     (
         "the lost cluster of a threshold key returns",
         "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 wait 1",
+    ),
+    (
+        "the lost cluster of a threshold key signs before its replacement",
+        "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 on 1,2,3; 6 wait 1",
     ),
     (
         "version 0.6.0 is upgraded, lost and restored",

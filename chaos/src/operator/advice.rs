@@ -23,6 +23,8 @@ pub(super) enum Advice {
     SetupBackup,
     /// Run `invite` on the given machine, or on any working node.
     Invite(Option<u8>),
+    /// Connect the baker to the cluster of the given machine.
+    UseCluster(u8),
     SwitchOff(u8),
     Forget,
     Erase,
@@ -109,7 +111,8 @@ pub(super) fn advice_in(text: &str) -> Vec<Advice> {
     all
 }
 
-/// Returns the advice that `rest` starts with. "It" and "there" mean the last address in `before`.
+/// Returns the advice that `rest` starts with. "It", "there" and "that cluster" mean the last
+/// address in `before`.
 fn advice_at(before: &str, rest: &str) -> Option<Advice> {
     let machine = machines_named_in(before).last();
     if SWITCH_OFF_PHRASES
@@ -120,6 +123,9 @@ fn advice_at(before: &str, rest: &str) -> Option<Advice> {
     }
     if rest.starts_with("quorate invite` there") {
         return Some(Advice::Invite(machine));
+    }
+    if rest.starts_with("your baker must use that cluster") {
+        return machine.map(Advice::UseCluster);
     }
 
     PHRASES

@@ -50,6 +50,12 @@ impl Operator<'_> {
         let arguments = match advice {
             Advice::Start => return machine.start(),
             Advice::UpdateBalancer => return self.update_balancer(machine),
+            Advice::UseCluster(member) => {
+                if let Some(member) = lab.machine(member) {
+                    self.update_balancer(member)?;
+                }
+                return Ok(());
+            }
             Advice::SwitchOff(other) => {
                 if let Some(other) = lab.machine(other) {
                     other.power(false)?;
