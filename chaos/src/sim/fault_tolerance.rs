@@ -160,19 +160,6 @@ async fn wait_for_stable_claim(
         .all(|period| period.end.duration_since(period.start) < STABLE_PERIOD)
     {
         let now = Instant::now();
-        let previous = std::mem::replace(&mut leader, newest_leader(world));
-        let has_rotated = rotates && previous != leader;
-        if has_rotated
-            && active
-                .as_ref()
-                .is_some_and(|active| active.is_dormant(previous))
-        {
-            // The failure has only now become detectable, so the nodes get the full period again.
-            for period in claims.values_mut() {
-                *period = now..now;
-            }
-        }
-
         for machine in machines {
             if world.host(*machine).and_then(|host| host.fault_tolerance()) > Some(0) {
                 claims.entry(*machine).or_insert(now..now).end = now;
@@ -188,6 +175,21 @@ async fn wait_for_stable_claim(
             return false;
         }
         sleep(Duration::from_millis(100)).await;
+
+        // Check after the sleep, so that a rotation just before the victim stops counts too.
+        let previous = std::mem::replace(&mut leader, newest_leader(world));
+        let has_rotated = rotates && previous != leader;
+        if has_rotated
+            && active
+                .as_ref()
+                .is_some_and(|active| active.is_dormant(previous))
+        {
+            // The failure has only now become detectable, so the nodes get the full period again.
+            let now = Instant::now();
+            for period in claims.values_mut() {
+                *period = now..now;
+            }
+        }
     }
     true
 }
