@@ -6,6 +6,7 @@ mod earlier_data;
 mod full_key;
 mod invocations;
 mod json_values;
+mod refusals;
 mod released;
 pub(crate) mod rolling;
 mod safety_stops;

@@ -2,6 +2,7 @@
 
 mod apply;
 mod auto_mode;
+mod costs;
 mod default_head;
 mod hardware_signers;
 mod hsm;

@@ -6,6 +6,7 @@ pub(crate) mod machine;
 pub(crate) mod manual;
 pub(crate) mod new_node;
 pub(crate) mod raw;
+pub(crate) mod requests;
 pub(crate) mod shimmed;
 pub(crate) mod stopped_node;
 pub(crate) mod world;

@@ -57,6 +57,7 @@ pub(crate) enum Tag {
     DeterministicKeys = 12,
     AcceptsDeltas = 13,
     KnowsBelowHead = 14,
+    KnowsCostRefusals = 15,
 }
 
 impl From<Tag> for u8 {
@@ -97,6 +98,9 @@ pub(crate) struct Extensions {
     pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
     /// Whether the sender can decode `Refusal::BelowHead`. Versions up to 0.8.0 can't.
     pub(crate) knows_below_head: bool,
+    /// Whether the sender can decode `Refusal::FeeTooHigh` and `Refusal::ForeignProof`. Versions up
+    /// to 0.9.0 can't.
+    pub(crate) knows_cost_refusals: bool,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -157,6 +161,9 @@ impl Extensions {
         if self.knows_below_head {
             put(Tag::KnowsBelowHead, Some(Vec::new()));
         }
+        if self.knows_cost_refusals {
+            put(Tag::KnowsCostRefusals, Some(Vec::new()));
+        }
 
         encoded
     }
@@ -190,6 +197,7 @@ impl Extensions {
                 .read(Tag::DeterministicKeys, codec::decode)
                 .unwrap_or_default(),
             knows_below_head: reader.contains(Tag::KnowsBelowHead),
+            knows_cost_refusals: reader.contains(Tag::KnowsCostRefusals),
         };
         (extensions, reader.errors)
     }

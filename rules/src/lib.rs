@@ -13,6 +13,7 @@
 mod apply;
 pub mod change;
 pub mod command;
+pub mod cost;
 pub mod fencing;
 mod format;
 pub mod health;

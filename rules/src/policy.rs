@@ -1,5 +1,5 @@
 //! Checks requests against their key's signing policy: the allowed chains, message kinds,
-//! operations, ballots and clients.
+//! operations, fees, ballots and clients.
 //!
 //! The policy is checked twice. Before proposing an entry, the leader calls [`allow`] or one of its
 //! siblings, which also authenticate the client. Because the policy can change before the entry is
@@ -14,10 +14,13 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, Content, Operation, SignableMessage};
 use tezos::possession::ProofOfPossession;
-use tezos::{ChainId, Curve, Kind, Level, PublicKey, PublicKeyHash, Signature, authentication};
+use tezos::{
+    ChainId, Curve, Kind, Level, OperationName, PublicKey, PublicKeyHash, Signature, authentication,
+};
 
 use crate::ClusterId;
 use crate::command::{Advance, PermitSubject, Refusal};
+use crate::cost::{FEE_CAP, Permission, costliest};
 use crate::fencing::FencingOrder;
 use crate::mutant::{self, Mutant};
 use crate::state::{Chains, EnrolledKey, KeyRole, State};
@@ -48,6 +51,16 @@ pub struct PossessionRequest {
     pub requester: Requester,
     /// Whether to refuse keys whose policy doesn't require request authentication.
     pub authorized_only: bool,
+}
+
+impl PossessionRequest {
+    /// Tells a key's proof of itself from a proof for another key.
+    pub fn permission(&self) -> Permission {
+        match &self.bls_pk {
+            Some(proved) if proved.hash() != self.key => Permission::ForeignProof,
+            Some(_) | None => Permission::OwnProof,
+        }
+    }
 }
 
 /// A request to sign the [fencing order](crate::fencing) for a lost cluster.
@@ -117,7 +130,7 @@ pub enum NonConsensusMessage {
 const VERSION_POP_MIN: u8 = 2;
 
 /// Decides whether the policy allows a signing request. Like octez-signer, it checks the key first,
-/// then the message, then the authentication.
+/// then the message, then the authentication. The fee cap, which octez-signer lacks, comes last.
 #[must_use]
 pub fn allow(state: &State, request: &Request) -> PolicyDecision {
     check_request(state, request).unwrap_or_else(PolicyDecision::Refused)
@@ -192,27 +205,37 @@ fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Ref
     check_version(key, request.version)?;
     match &request.message {
         SignableMessage::Consensus(consensus) => check_consensus(key, consensus)?,
-        SignableMessage::Operation(operation) => check_subject(key, &permit_subject(operation))?,
+        SignableMessage::Operation(operation) => {
+            check_subject(key, &permit_subject(operation, None))?
+        }
     }
 
     let signed = authentication::authentication_message(&request.key, request.message.bytes());
     let baker = check_authentication(key, &signed, request.authentication.as_deref())?;
     check_authorized_only(key, request.authorized_only)?;
 
-    let key = key.public_key.clone();
     Ok(match request.message.clone() {
         SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus {
-            key,
+            key: key.public_key.clone(),
             consensus,
             baker,
         }),
         SignableMessage::Operation(operation) => {
+            check_fees(key, &operation)?;
             PolicyDecision::NonConsensus(AllowedNonConsensus {
-                key,
+                key: key.public_key.clone(),
                 subject: NonConsensusMessage::Operation(operation),
             })
         }
     })
+}
+
+fn check_fees(key: &EnrolledKey, operation: &Operation) -> Result<(), Refusal> {
+    let total = operation.total_fee();
+    if total > FEE_CAP && !key.policy.operations.contains(&OperationName::Transaction) {
+        return Err(Refusal::FeeTooHigh { total });
+    }
+    Ok(())
 }
 
 fn check_possession(state: &State, request: &PossessionRequest) -> Result<PolicyDecision, Refusal> {
@@ -228,6 +251,9 @@ fn check_possession(state: &State, request: &PossessionRequest) -> Result<Policy
         check_authentication(key, &signed, authentication.as_deref())?;
     }
     check_authorized_only(key, request.authorized_only)?;
+    if request.permission() == Permission::ForeignProof && !key.can_prove_other_keys() {
+        return Err(Refusal::ForeignProof);
+    }
 
     Ok(PolicyDecision::NonConsensus(AllowedNonConsensus {
         key: key.public_key.clone(),
@@ -278,8 +304,9 @@ fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<()
 fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
     match subject {
         PermitSubject::Operation { names, ballots } => {
-            if let Some(name) = names.difference(&key.policy.operations).next() {
-                return Err(Refusal::OperationNotAllowed { name: *name });
+            // The advice depends on the name, so a cheap operation must not mask a costly one.
+            if let Some(name) = costliest(names.difference(&key.policy.operations).copied()) {
+                return Err(Refusal::OperationNotAllowed { name });
             }
             if let Some(ballot) = ballots.difference(&key.policy.ballots).next() {
                 return Err(Refusal::BallotNotAllowed { ballot: *ballot });
@@ -291,10 +318,11 @@ fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refus
     }
 }
 
-fn permit_subject(operation: &Operation) -> PermitSubject {
+/// Lists what a message needs permission for: its own operations, and any that it `implies`.
+fn permit_subject(operation: &Operation, implies: Option<OperationName>) -> PermitSubject {
     let contents = operation.contents();
     PermitSubject::Operation {
-        names: contents.iter().map(Content::name).collect(),
+        names: contents.iter().map(Content::name).chain(implies).collect(),
         ballots: contents.iter().filter_map(Content::ballot).collect(),
     }
 }
@@ -403,7 +431,13 @@ impl NonConsensusMessage {
     /// Returns the summary that goes into the log entry, for the second policy check.
     pub fn to_permit_subject(&self) -> PermitSubject {
         match self {
-            Self::Operation(operation) => permit_subject(operation),
+            Self::Operation(operation) => {
+                // An entry has no fees. Listing high ones as a transfer makes the second check
+                // refuse them if that permission has just been removed.
+                let transfer =
+                    (operation.total_fee() > FEE_CAP).then_some(OperationName::Transaction);
+                permit_subject(operation, transfer)
+            }
             Self::Possession(_) => PermitSubject::Possession,
             // Every policy allows an empty list of operations, so the key only has to be enabled.
             Self::FencingOrder(_) => PermitSubject::Operation {

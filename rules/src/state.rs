@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
 use tezos::{
-    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash,
-    Signature,
+    Ballot, ChainId, Curve, Digest, Kind, Level, LevelRound, OperationName, PublicKey,
+    PublicKeyHash, Signature,
 };
 
 use crate::format::{INITIAL_FORMAT, REDUNDANT_BAKERS_FORMAT};
@@ -335,6 +335,18 @@ impl EnrolledKey {
             watermarks: BTreeMap::new(),
             bakers: BTreeMap::new(),
         }
+    }
+
+    /// Returns whether the key can sign a proof of possession for another public key, as the
+    /// members of a BLS multisig account do.
+    ///
+    /// Such a proof [can get a baker slashed](crate::cost::Permission::risk) and never expires, so
+    /// nothing about the key may suggest that it bakes or has baked.
+    pub fn can_prove_other_keys(&self) -> bool {
+        self.public_key.curve() == Curve::Bls12_381
+            && self.policy.role == KeyRole::Baker
+            && self.policy.kinds.is_empty()
+            && self.watermarks.is_empty()
     }
 
     /// Returns the records of the key's redundant bakers on `chain`.

@@ -119,6 +119,8 @@ labels! {
         CompanionKey = "companion_key",
         Conflict = "conflict",
         Disabled = "disabled",
+        FeeTooHigh = "fee_too_high",
+        ForeignProof = "foreign_proof",
         KindNotAllowed = "kind_not_allowed",
         Malformed = "malformed",
         NeverGranted = "never_granted",

@@ -90,9 +90,7 @@ async fn an_edit_warns_about_the_permissions_it_removes() {
     assert_contains(&output, &format!("{CHAIN} from level 9"));
 
     // The command that `enroll` suggests for voting must work without warnings.
-    let (_, advice) = output
-        .split_once("vote and stake, run `quorate key ")
-        .unwrap();
+    let (_, advice) = output.split_once("vote, run `quorate key ").unwrap();
     let allow_voting = advice.split('`').next().unwrap();
     let output = run_key_command(&world, &format!("{allow_voting} --yes")).await;
     assert!(

@@ -232,7 +232,8 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
         block_after(page, "# Manager operations")
     ));
     for (allow, operation) in [
-        ("## Vote and stake", "run whichever"),
+        ("## Vote", "cast your vote"),
+        ("## Stake", "run whichever"),
         ("## Pay rewards", "send the funds"),
     ] {
         host.assert_fails(block_after(page, operation), "quorate key edit");
@@ -240,6 +241,13 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
 
         let signers = host.paste(block_after(page, operation));
         assert!(signers.lines().all(|signer| signer == "quorate"));
+    }
+    for (revoke, operation) in [
+        ("disallow staking", "run whichever"),
+        ("disallow transfers", "send the funds"),
+    ] {
+        host.paste(&confirmed(block_after(page, revoke)));
+        host.assert_fails(block_after(page, operation), "not allowed");
     }
 
     // octez-signer has never held this key, so migrating back must import it.

@@ -18,6 +18,7 @@ mod hash;
 mod key;
 mod level_round;
 pub mod message;
+mod mutez;
 pub mod possession;
 pub mod sanitize;
 mod signature;
@@ -33,4 +34,5 @@ pub use key::{
 };
 pub use level_round::{Level, LevelRound, Round};
 pub use message::{Ballot, Kind, OperationName};
+pub use mutez::Mutez;
 pub use signature::Signature;

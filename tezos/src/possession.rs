@@ -6,6 +6,8 @@ use crate::{Curve, Digest, PublicKey};
 /// signer's own key, but a request can name another tz4 key (`bls_pk`).
 ///
 /// Proofs use their own domain separation tag, so they can't serve as ordinary signatures.
+/// That doesn't make a proof for another key harmless, because it defeats the defense against
+/// rogue keys that aggregate signatures rely on.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ProofOfPossession {
     proved: PublicKey,

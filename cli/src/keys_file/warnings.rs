@@ -3,6 +3,7 @@
 
 use node::admin::KeyReports;
 use rules::command::{AUTO_MODE_FORMAT, OperatorCommand};
+use rules::cost::{Permission, Risk, costliest};
 use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
 use status::manual;
 use status::phrasing::join_with_and;
@@ -20,15 +21,17 @@ pub fn caused_by<'a>(
     reports: &KeyReports,
     commands: impl IntoIterator<Item = &'a OperatorCommand>,
 ) -> Vec<String> {
-    let mut state = plan::to_state(reports);
-    let before = warnings_for(reports, &state);
+    let current = plan::to_state(reports);
+    let before = warnings_for(reports, &current);
 
+    let mut state = current.clone();
     for command in commands {
         plan::apply(&mut state, command);
     }
 
     let mut after = warnings_for(reports, &state);
     after.retain(|warning| !before.contains(warning));
+    after.extend(multisig_keys_that_would_bake(&current, &state));
     after
 }
 
@@ -162,14 +165,36 @@ fn unauthenticated_spending(reports: &KeyReports, key: &EnrolledKey) -> Option<S
         return None;
     }
 
-    let operation = [OperationName::Transaction, OperationName::DrainDelegate]
-        .into_iter()
-        .find(|name| key.policy.operations.contains(name))?;
+    let operation = costliest(key.policy.operations.iter().copied())?;
+    let Risk { cost, abuse } = Permission::Operation(operation).risk();
+    if !cost.can_spend() {
+        return None;
+    }
     Some(format!(
         "{hash} will allow `{operation}` while request authentication is off, so anyone who can \
-         reach a node can take your spendable balance. Give it an authorized key first (see {})",
+         reach a node can {abuse}. Give it an authorized key first (see {})",
         manual::page("signing-policies")
     ))
+}
+
+/// The state doesn't record proofs of possession, so we only know that a key could have signed one.
+fn multisig_keys_that_would_bake(before: &State, after: &State) -> Vec<String> {
+    let is_meant_to_bake =
+        |key: &EnrolledKey| key.policy.role != KeyRole::Baker || !key.policy.kinds.is_empty();
+
+    before
+        .keys
+        .iter()
+        .filter(|(_, key)| key.can_prove_other_keys())
+        .filter(|(hash, _)| after.keys.get(hash).is_some_and(is_meant_to_bake))
+        .map(|(hash, _)| {
+            format!(
+                "if {hash} has ever signed a proof of possession for another public key, it must \
+                 never bake, because that proof can get you slashed. Use a new key instead (see {})",
+                manual::section("signing-policies", "BLS multisig accounts")
+            )
+        })
+        .collect()
 }
 
 fn dropped_kinds(reports: &KeyReports, key: &EnrolledKey) -> Option<String> {

@@ -18,6 +18,7 @@ mod local_node;
 mod needed_keys;
 mod other_bakers;
 pub(crate) mod outage;
+mod permissions;
 pub(crate) mod ports;
 mod remote_cluster;
 mod replaced_signer;

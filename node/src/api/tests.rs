@@ -245,7 +245,13 @@ async fn a_proof_of_possession_needs_an_authorized_signature() {
         (&key, format!("bls_pk={other}"), 401, missing),
         // Allowed, but this node has no secret key.
         (&key, auth("", &sign(&key, None)), 500, ""),
-        (&key, auth(&chosen, &sign(&key, Some(&other))), 500, ""),
+        // Authenticated, but a baking key proves only itself.
+        (
+            &key,
+            auth(&chosen, &sign(&key, Some(&other))),
+            403,
+            "Request to prove possession",
+        ),
         // Replayed for another key, without or with another `bls_pk`, and from a signing request.
         (&other, auth("", &sign(&key, None)), 403, invalid),
         (&key, auth("", &sign(&key, Some(&other))), 403, invalid),

@@ -210,6 +210,7 @@ impl Gossip {
             ..self.context.view.borrow().own_latency()
         });
         extensions.knows_below_head = true;
+        extensions.knows_cost_refusals = true;
         extensions.is_voting_only = capabilities.is_voting_only;
         extensions.stuck =
             self.context.view.borrow().stuck.get(&own_id) == Some(&StuckReason::Disk);

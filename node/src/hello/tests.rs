@@ -64,6 +64,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
             "01b8bacab10115000000000000000000000000000000000000000000",
         ),
         (14, ""),
+        (15, ""),
     ];
 
     let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, chain_monitor.into())]);
@@ -162,6 +163,7 @@ fn golden_values() -> Extensions {
         }),
         trial_keys: [key].into(),
         knows_below_head: true,
+        knows_cost_refusals: true,
         deterministic_keys: [key].into(),
     }
 }

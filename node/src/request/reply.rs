@@ -81,6 +81,23 @@ impl Reply {
         self
     }
 
+    /// Returns the closest reply that a follower can decode if it runs 0.9.0 or earlier.
+    pub(crate) fn without_cost_refusals(mut self) -> Self {
+        let Self::Refused(refused) = &mut self else {
+            return self;
+        };
+
+        // For `OperationNotAllowed`, such a follower would advise allowing transfers. `Malformed`
+        // keeps our text, but for anything except an operation, it would report a new protocol.
+        if let Refusal::FeeTooHigh { .. } = refused.refusal {
+            let reason = refused.text(RefusalContext::default());
+            refused.refusal = Refusal::Malformed { reason };
+        } else if refused.refusal == Refusal::ForeignProof {
+            refused.refusal = Refusal::NotBlsKey;
+        }
+        self
+    }
+
     /// Returns the outcome as a label for logs and metrics.
     pub const fn outcome(&self) -> &'static str {
         match self {

@@ -20,6 +20,7 @@ use raft_store::replica::{AuthenticatedRequest, Grant, PartialGrant, Replica, Si
 use raft_store::runtime::{compute, in_simulated_process};
 use rules::NodeId;
 use rules::command::Refusal;
+use rules::cost::Permission;
 use rules::mutant::{self, Mutant};
 use tezos::{Digest, Sharing, Signature};
 use tokio::sync::Semaphore;
@@ -80,10 +81,7 @@ impl ThresholdSigner {
         let is_unsupported = match request {
             SignerRequest::Sign(_) => request.label() == "operation",
             // The key's own proof of possession is stored with its shares.
-            SignerRequest::Prove(prove) => prove
-                .bls_pk
-                .as_ref()
-                .is_some_and(|public_key| public_key.hash() != key),
+            SignerRequest::Prove(prove) => prove.permission() == Permission::ForeignProof,
             // A fencing order.
             SignerRequest::Stop(_) => true,
         };

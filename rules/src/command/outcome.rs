@@ -10,10 +10,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tezos::sanitize::deserialize_line;
 use tezos::{
-    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKeyHash, Signature,
+    Ballot, ChainId, Digest, Kind, Level, LevelRound, Mutez, OperationName, PublicKeyHash,
+    Signature,
 };
 
 use crate::NodeId;
+use crate::cost::FEE_CAP;
 use crate::state::SignatureMode;
 
 /// The decision that results from applying an entry.
@@ -233,6 +235,13 @@ pub enum Refusal {
     /// The chain has long passed this level. Versions up to 0.8.0 can't decode this refusal.
     #[error("{requested} is too far below the head of the chain, {head}")]
     BelowHead { requested: LevelRound, head: Level },
+    /// The fees amount to a transfer, which the policy doesn't allow. Versions up to 0.9.0 can't
+    /// decode this refusal or the next one.
+    #[error("the fees total {total}, which is above the cap of {FEE_CAP}")]
+    FeeTooHigh { total: Mutez },
+    /// A key that can bake, or has baked, was asked for a proof for another public key.
+    #[error("a baking key proves possession only of itself")]
+    ForeignProof,
 }
 
 /// The limit that a [`Refusal::TooMany`] refers to.

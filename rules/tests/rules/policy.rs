@@ -1,6 +1,7 @@
 //! Tests the policy check that the leader runs before it proposes an entry.
 
 mod authorized_keys;
+mod costs;
 mod messages;
 
 use rules::command::{Advance, Enrollment, OperatorCommand, Refusal};
@@ -281,7 +282,10 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
 
     for bls_pk in [None, Some(another)] {
         assert_eq!(prove(bls_pk, None), Some(Refusal::NotAuthenticated));
-        assert_eq!(prove(bls_pk, sign(&client, &baker.key, bls_pk)), None);
+        assert_eq!(
+            prove(bls_pk, sign(&client, &baker.key, bls_pk)),
+            bls_pk.map(|_| Refusal::ForeignProof)
+        );
         let signing = authentication::authentication_message(
             &baker.key.hash(),
             bls_pk.map_or(&[], PublicKey::as_raw),

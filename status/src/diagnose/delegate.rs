@@ -170,29 +170,20 @@ pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let diagnosis = format!("Your baker {} cannot vote", key.hash);
     Some(
         Problem::new(Code::CannotVote, Severity::Little, diagnosis)
-            .with_command("To allow voting and staking, run", command),
+            .with_command("To allow voting, run", command),
     )
 }
 
-/// Returns the command that lets a manager key vote and stake, unless it can already vote.
+/// Returns the command that lets a manager key vote, unless it already can.
+///
+/// Operators keep these permissions, so none of them may [cost](rules::cost) anything.
 pub fn voting_command(key: PublicKeyHash, policy: &Policy) -> Option<String> {
     let can_vote = policy.operations.contains(&OperationName::Ballot) && !policy.ballots.is_empty();
     if policy.role != KeyRole::Baker || can_vote {
         return None;
     }
 
-    let operations = [
-        OperationName::Ballot,
-        OperationName::Proposals,
-        OperationName::Stake,
-        OperationName::Unstake,
-        OperationName::FinalizeUnstake,
-        OperationName::SetDelegateParameters,
-    ];
-
-    let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
     Some(format!(
-        "quorate key edit {key} --add-operation {} --add-ballot yay,nay,pass",
-        names.join(",")
+        "quorate key edit {key} --add-operation ballot,proposals --add-ballot yay,nay,pass"
     ))
 }

@@ -1,5 +1,6 @@
 //! Checks that messages point the operator at the right component.
 
+use rules::cost::{Cost, Permission};
 use rules::state::{KeyRole, NodeStatus};
 use status::{Status, numbered_list, page, voting_command};
 use tezos::OperationName;
@@ -63,6 +64,17 @@ fn voting_requires_a_ballot_and_the_command_only_adds_permissions() {
 
     policy.ballots.insert("pass".parse().unwrap());
     assert_eq!(voting_command(hash(0), &policy), None);
+}
+
+#[test]
+fn the_permissions_that_we_recommend_keeping_cost_nothing_r52() {
+    let problems = Status::new(facts("cannot vote")).problems();
+    let words = problems[0].commands[0].split([' ', ',']);
+    let costs: Vec<_> = words
+        .filter_map(|word| word.parse().ok())
+        .map(|name| Permission::Operation(name).risk().cost)
+        .collect();
+    assert_eq!(costs, [Cost::Nothing; 2]);
 }
 
 #[test]

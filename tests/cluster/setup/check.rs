@@ -27,7 +27,7 @@ fn check_lists_the_most_severe_problem_first_r24() {
           The last signature was * * ago.
         1. [fix soon] The load balancer on 10.0.0.10 is not using n2 and n3. ... host:
              quorate connect 10.0.0.1
-        ... Your baker $BAKER cannot vote. To allow voting and staking, run:
+        ... Your baker $BAKER cannot vote. To allow voting, run:
              quorate key edit $BAKER --add-operation * --add-ballot yay,nay,pass
         ... No alert is set up, ... quorate setup --heartbeat-url URL
         Last successful `quorate drill`: n1 never, n2 never and n3 never.

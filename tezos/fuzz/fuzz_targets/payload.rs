@@ -12,6 +12,9 @@ fuzz_target!(|message: &[u8]| {
             Ok(decoded) => {
                 assert_eq!(decoded.bytes(), message);
                 assert_eq!(decoded.digest(), Digest::of(message));
+                if let SignableMessage::Operation(operation) = decoded {
+                    assert!(operation.total_fee().to_string().ends_with(" tez"));
+                }
             }
             Err(refused) => assert!(!refused.to_string().is_empty()),
         }

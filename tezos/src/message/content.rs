@@ -1,14 +1,14 @@
 //! Decodes a single generic operation, which Octez calls a "content".
 //!
-//! A signing policy needs only the operation's type and vote. However, operations have no length
-//! prefix, so we must read every field to find where the next one starts. The tags and layouts come
-//! from `operation_repr.ml` in Octez.
+//! A signing policy needs only the operation's type, vote and fee. However, operations have no
+//! length prefix, so we must read every field to find where the next one starts. The tags and
+//! layouts come from `operation_repr.ml` in Octez.
 
 use super::natural;
 use super::reader::Reader;
 use super::transaction;
 use super::{Ballot, DecodeError, OperationName};
-use crate::Level;
+use crate::{Level, Mutez};
 
 // The tags of the operations that Quorate can sign.
 const SEED_NONCE_REVELATION: u8 = 1;
@@ -29,7 +29,7 @@ const UPDATE_COMPANION_KEY: u8 = 115;
 pub struct Content {
     name: OperationName,
     ballot: Option<Ballot>,
-    is_manager: bool,
+    fee: Option<Mutez>,
 }
 
 impl Content {
@@ -73,20 +73,14 @@ impl Content {
                 OperationName::FailingNoop
             }
             REVEAL | TRANSACTION | DELEGATION | SET_DEPOSITS_LIMIT | UPDATE_CONSENSUS_KEY
-            | UPDATE_COMPANION_KEY => {
-                return Ok(Self {
-                    name: read_manager_operation(reader, tag)?,
-                    ballot,
-                    is_manager: true,
-                });
-            }
+            | UPDATE_COMPANION_KEY => return read_manager_operation(reader, tag),
             _ => return Err(unsupported_operation(tag)),
         };
 
         Ok(Self {
             name,
             ballot,
-            is_manager: false,
+            fee: None,
         })
     }
 
@@ -100,20 +94,26 @@ impl Content {
         self.ballot
     }
 
+    /// Returns the fee, which only manager operations have.
+    pub(super) const fn fee(&self) -> Option<Mutez> {
+        self.fee
+    }
+
     /// Returns whether this is a manager operation, the only type that can be batched.
     pub(super) const fn is_manager(&self) -> bool {
-        self.is_manager
+        self.fee.is_some()
     }
 }
 
 /// Reads a manager operation, meaning one for which the source account pays a fee.
-fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationName, DecodeError> {
+fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<Content, DecodeError> {
     let source = reader.public_key_hash("source")?;
-    for field in ["fee", "counter", "gas limit", "storage limit"] {
+    let fee = Mutez(natural::read(reader, "fee")?);
+    for field in ["counter", "gas limit", "storage limit"] {
         natural::read(reader, field)?;
     }
 
-    Ok(match tag {
+    let name = match tag {
         REVEAL => {
             read_key_with_proof(reader)?;
             OperationName::Reveal
@@ -136,6 +136,12 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<OperationN
             OperationName::UpdateCompanionKey
         }
         _ => return Err(unsupported_operation(tag)),
+    };
+
+    Ok(Content {
+        name,
+        ballot: None,
+        fee: Some(fee),
     })
 }
 

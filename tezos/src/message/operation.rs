@@ -3,7 +3,7 @@
 use super::DecodeError;
 use super::content::Content;
 use super::reader::Reader;
-use crate::Digest;
+use crate::{Digest, Mutez};
 
 /// A generic operation, or a batch of them.
 ///
@@ -54,6 +54,11 @@ impl Operation {
     /// Returns the operations in order. The list is never empty.
     pub fn contents(&self) -> &[Content] {
         &self.contents
+    }
+
+    /// Returns the sum of the operations' fees.
+    pub fn total_fee(&self) -> Mutez {
+        self.contents.iter().filter_map(Content::fee).sum()
     }
 
     /// Returns the BLAKE2b-256 hash of the whole message.

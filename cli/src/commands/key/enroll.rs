@@ -126,7 +126,7 @@ fn print_summary(enrolled: &Enrolled) {
     for key in &enrolled.enrollments {
         if let Some(command) = status::voting_command(key.public_key.hash(), &key.policy) {
             output::eprint(
-                &Text::plain("To let this key vote and stake, run ")
+                &Text::plain("To let this key vote, run ")
                     .then(Style::Command, format!("`{command}`")),
             );
         }

@@ -43,8 +43,8 @@ Examples:
   # Authorize another baker host
   quorate key edit tz1... --add-authorized-key edpk...
 
-  # Allow staking and no other operations
-  quorate key edit tz1... --operation stake,unstake,finalize_unstake";
+  # Allow voting, test messages and no other operations
+  quorate key edit tz1... --operation ballot,proposals,failing_noop";
 
 pub(super) const DISABLE: &str = "\
 Examples:

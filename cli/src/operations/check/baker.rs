@@ -20,8 +20,8 @@ use super::remote_cluster::Strictness;
 use super::report::Report;
 use super::wallets::WalletCheck;
 use super::{
-    attribution, authorization, baker_process, baker_settings, cluster, load_balancer, needed_keys,
-    remote_cluster, replaced_signer,
+    attribution, authorization, baker_process, baker_settings, load_balancer, needed_keys,
+    permissions, remote_cluster, replaced_signer,
 };
 use crate::Result;
 use crate::baker_host::client::WalletClient;
@@ -219,7 +219,7 @@ fn check_permissions(report: &mut Report, keys: &[&RosterKey], nodes: &HostRepor
             .iter()
             .any(|node| node.can_register_keys.contains(&key.key));
         if can_register_keys {
-            report.add(cluster::can_register_keys(key.key));
+            report.add(permissions::can_register_keys(key.key));
         }
     }
 }

@@ -17,11 +17,11 @@ use status::{
     Code, DelegateKey, Headline, Problem, Severity, Status, diagnose_registered_keys,
     diagnose_unused_companion, manual,
 };
-use tezos::{ChainId, Level, OperationName, PublicKeyHash};
+use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
-use super::signers;
+use super::{permissions, signers};
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
@@ -53,7 +53,7 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Statu
             status,
             keys,
         };
-        cluster.check_permissions(report);
+        permissions::check(report, &cluster.keys);
         cluster.check_chain(report, &mut problems).await;
         cluster.check_local_signers(report).await;
         check_drills(report, status);
@@ -88,17 +88,6 @@ fn has_current_state(status: &Status) -> bool {
     status.leader.is_some() && !is_cut_off
 }
 
-pub(super) fn can_register_keys(key: PublicKeyHash) -> Finding {
-    let diagnosis = format!(
-        "{key} can register consensus keys, so an attacker on the baker host could take your tez"
-    );
-    Finding::new(LocalCode::CanRegisterKeys, Severity::Nothing, diagnosis).with_command(
-        "Unless you are rotating keys right now, remove `update_consensus_key` from its \
-         operations. On a node, run",
-        format!("quorate key edit {key} --remove-operation update_consensus_key"),
-    )
-}
-
 struct Cluster<'a> {
     machine: &'a Machine,
     config: Config,
@@ -108,20 +97,6 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Points out a permission that is easy to leave behind after a key rotation.
-    fn check_permissions(&self, report: &mut Report) {
-        for hash in self.keys.enabled() {
-            if let Some(key) = self.keys.enrolled(hash)
-                && key
-                    .policy
-                    .operations
-                    .contains(&OperationName::UpdateConsensusKey)
-            {
-                report.add(can_register_keys(hash));
-            }
-        }
-    }
-
     async fn check_chain(&self, report: &mut Report, problems: &mut Vec<Problem>) {
         let Some(octez_node) = &self.config.octez_node else {
             return;

@@ -34,6 +34,7 @@ pub(crate) enum LocalCode {
 
     // The cluster
     CanRegisterKeys,
+    CanSpend,
     ChainUnavailable,
     ClusterAlert,
     DrillFailed,

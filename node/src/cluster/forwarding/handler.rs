@@ -49,6 +49,12 @@ impl ForwardHandler {
                 {
                     reply = reply.without_below_head();
                 }
+                if !context
+                    .peers
+                    .read(from, |peer| peer.extensions.knows_cost_refusals)
+                {
+                    reply = reply.without_cost_refusals();
+                }
                 codec::encode(&reply)
             }
             ForwardedAction::KeyStatus(keys) => {

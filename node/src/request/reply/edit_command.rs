@@ -1,6 +1,7 @@
 //! Suggests the `quorate key edit` command that would allow a refused request.
 //!
-//! The options used here replace an entire list, so each command repeats what is already allowed.
+//! Most options used here replace an entire list, so their commands repeat what is already allowed.
+//! Operations are only added, because repeating them would recommend costly permissions too.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -40,8 +41,7 @@ impl EditCommand<'_> {
     }
 
     pub(super) fn allow_operation(&self, name: OperationName) -> String {
-        let allowed = self.policy.map(|policy| &policy.operations);
-        let operations = list_option("operation", allowed, [name]);
+        let operations = format!("--add-operation {name}");
 
         let has_ballots = self.policy.is_some_and(|policy| !policy.ballots.is_empty());
         if name != OperationName::Ballot || has_ballots {
@@ -157,21 +157,21 @@ mod tests {
                 Refusal::OperationNotAllowed {
                     name: OperationName::Stake,
                 },
-                "--operation transaction,stake".to_owned(),
+                "--add-operation stake".to_owned(),
             ),
             (
                 &enrolled,
                 Refusal::OperationNotAllowed {
                     name: OperationName::Ballot,
                 },
-                "--operation transaction,ballot".to_owned(),
+                "--add-operation ballot".to_owned(),
             ),
             (
                 &no_ballots,
                 Refusal::OperationNotAllowed {
                     name: OperationName::Ballot,
                 },
-                "--operation transaction,ballot --ballot yay,nay,pass".to_owned(),
+                "--add-operation ballot --ballot yay,nay,pass".to_owned(),
             ),
             (
                 &enrolled,

@@ -2,9 +2,10 @@
 
 use hyper::StatusCode;
 use rules::command::Refusal;
+use rules::cost::{Cost, Permission, Risk};
 use serde::{Deserialize, Serialize};
-use status::Reason;
-use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
+use status::{Reason, manual};
+use tezos::{ChainId, Kind, LevelRound, OperationName, PublicKeyHash};
 
 use super::description::{ErrorDescription, RefusalContext};
 use super::edit_command::EditCommand;
@@ -49,6 +50,8 @@ impl Refused {
                 (StatusCode::FORBIDDEN, Reason::OperationNotAllowed)
             }
             Refusal::BallotNotAllowed { .. } => (StatusCode::FORBIDDEN, Reason::BallotNotAllowed),
+            Refusal::FeeTooHigh { .. } => (StatusCode::FORBIDDEN, Reason::FeeTooHigh),
+            Refusal::ForeignProof => (StatusCode::FORBIDDEN, Reason::ForeignProof),
             Refusal::NotBlsKey => (StatusCode::FORBIDDEN, Reason::NotBlsKey),
             Refusal::BelowFirstLevel { .. } => (StatusCode::CONFLICT, Reason::BelowFirstLevel),
             Refusal::BelowWatermark { .. } => (StatusCode::CONFLICT, Reason::BelowWatermark),
@@ -183,9 +186,18 @@ impl Refused {
                 edit.with_options("--role consensus")
             ),
             Refusal::OperationNotAllowed { name } => format!(
-                "magic byte 0x03 not allowed: key {key} may not sign {name} operations; allow \
-                 it with {}",
-                edit.allow_operation(*name)
+                "magic byte 0x03 not allowed: key {key} may not sign {name} operations; {}",
+                advise_on_operation(*name, &edit)
+            ),
+            Refusal::FeeTooHigh { .. } => format!(
+                "magic byte 0x03 not allowed for key {key}: {}; use a lower fee",
+                self.refusal
+            ),
+            Refusal::ForeignProof => format!(
+                "Request to prove possession is not allowed: key {key} proves possession only of \
+                 itself, because a proof for another public key can get a baker slashed. A \
+                 multisig account needs a separate key that never bakes anywhere; see {}",
+                manual::section("signing-policies", "BLS multisig accounts")
             ),
             Refusal::BallotNotAllowed { ballot } => format!(
                 "magic byte 0x03 not allowed: key {key} may not cast a {ballot} ballot; allow \
@@ -279,6 +291,25 @@ impl Refused {
             ),
             _ => format!("key {key}: {}", self.refusal),
         }
+    }
+}
+
+/// Says how to allow an operation, with as much caution as its cost calls for. The request may be
+/// an attacker's, so a permission that can cost everything never comes as a command to copy.
+fn advise_on_operation(name: OperationName, edit: &EditCommand<'_>) -> String {
+    let Risk { cost, abuse } = Permission::Operation(name).risk();
+    match cost {
+        Cost::Nothing | Cost::Rewards => format!("allow it with {}", edit.allow_operation(name)),
+        Cost::Fees => format!(
+            "if you sent this request, allow it with {}, and revoke it afterward with \
+             `--remove-operation`, because an attacker could {abuse}",
+            edit.allow_operation(name)
+        ),
+        Cost::FundsAndStake => format!(
+            "with that permission, an attacker could {abuse}. If you sent this request, read {} \
+             before you use `quorate key edit`",
+            manual::section("signing-policies", "What a permission can cost")
+        ),
     }
 }
 

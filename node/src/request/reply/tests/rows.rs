@@ -108,6 +108,14 @@ fn by_rules() -> Vec<Row> {
             "ballot_not_allowed",
         ),
         (refused(Refusal::NotBlsKey), 403, "not_bls_key"),
+        (refused(Refusal::ForeignProof), 403, "foreign_proof"),
+        (
+            refused(Refusal::FeeTooHigh {
+                total: tezos::Mutez(2_500_000),
+            }),
+            403,
+            "fee_too_high",
+        ),
     ]
 }
 
