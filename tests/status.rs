@@ -6,3 +6,4 @@ pub(crate) mod commands;
 mod next_steps;
 mod outages;
 mod page;
+mod strangers;

@@ -24,6 +24,7 @@ mod forward;
 mod key_holder;
 mod origin;
 mod recorder;
+mod sender;
 mod signers;
 mod statistics;
 mod threshold;
@@ -51,6 +52,7 @@ use self::context::RequestContext;
 use self::forward::Forwarder;
 use self::origin::Origin;
 use self::recorder::Recorder;
+use self::sender::SenderCheck;
 use self::signers::Signers;
 use self::threshold::{ThresholdRequest, ThresholdSigner};
 use crate::admission::Admission;
@@ -73,6 +75,7 @@ pub struct SignPath {
     admission: Admission<PublicKeyHash>,
     forwarder: Forwarder,
     recorder: Recorder,
+    sender_check: SenderCheck,
     metrics: Arc<Metrics>,
     head: ChainHead,
 }
@@ -95,6 +98,7 @@ impl SignPath {
         let path = Arc::new(Self {
             forwarder: Forwarder::new(cluster.clone(), times.leader_wait),
             recorder: Recorder::new(replica.clone()),
+            sender_check: SenderCheck::new(replica.clone()),
             signers: Signers::new(&cluster, &replica, &keyring),
             threshold: ThresholdSigner::new(&cluster, &replica, &keyring, times.sign_timeout),
             cluster,
@@ -146,7 +150,7 @@ impl SignPath {
 
     /// Counts, audits and logs a request that the signer API has refused because it couldn't parse
     /// it.
-    pub(crate) fn record_malformed(
+    pub(crate) async fn record_malformed(
         &self,
         client: ClientAddress,
         request: &SignerRequest,
@@ -156,6 +160,7 @@ impl SignPath {
         let refusal = context.refuse(Refusal::Malformed { reason });
         let reply = self.finish(&mut context, refusal);
         decision_log::write(&context, &reply, self.replica.node_id());
+        self.record_for_status(&context, &reply).await;
     }
 
     /// Admits and starts a request, and waits up to `timeout` for its reply.
@@ -174,6 +179,7 @@ impl SignPath {
                 let mut context = RequestContext::new(&request, origin, deadline);
                 let reply = self.finish(&mut context, Failed::Overloaded(error).into());
                 decision_log::write(&context, &reply, self.replica.node_id());
+                self.record_for_status(&context, &reply).await;
                 return reply;
             }
         };
@@ -190,6 +196,7 @@ impl SignPath {
                 // A request is forwarded at most one hop (R21).
                 Origin::Node(_) => path.decide_and_finish(&mut context).await,
             };
+            path.record_for_status(&context, &reply).await;
 
             // Free the slot first, because the baker may send its next request immediately.
             drop(admitted);
@@ -273,7 +280,7 @@ impl SignPath {
 
         // The leader audits and logs its own decision, so this node only counts it.
         if !should_retry(&reply) {
-            self.count(context, &reply, RequestRoute::Leader);
+            statistics::count(context, &reply, RequestRoute::Leader, &self.metrics);
         }
         reply
     }
@@ -547,14 +554,32 @@ impl SignPath {
     /// Records `reply` as this node's final answer in the metrics and, if it is a refusal, in the
     /// audit log. The log line is left to [`Self::run`], which keeps it off the critical path.
     fn finish(&self, context: &mut RequestContext<'_>, reply: Reply) -> Reply {
-        self.count(context, &reply, context.origin.route());
+        statistics::count(context, &reply, context.origin.route(), &self.metrics);
         context.audit_refusal(&reply, self.replica.auditor());
         context.is_settled_here = true;
         reply
     }
 
-    fn count(&self, context: &RequestContext<'_>, reply: &Reply, route: RequestRoute) {
-        statistics::record(context, reply, route, &self.replica.state(), &self.metrics);
+    /// Records what a client experienced, which is left to the node that it contacted.
+    async fn record_for_status(&self, context: &RequestContext<'_>, reply: &Reply) {
+        let Origin::Client(client) = context.origin else {
+            return;
+        };
+        if matches!(reply, Reply::Signed { .. } | Reply::Proven { .. }) {
+            return statistics::record_signature(context, client, &self.metrics);
+        }
+
+        let authentication = self.sender_check.authenticate(context.request, reply).await;
+        let state = self.replica.state();
+        let enrolled = state.keys.get(&context.request.key());
+        statistics::record_rejection(
+            context,
+            reply,
+            client,
+            authentication,
+            enrolled,
+            &self.metrics,
+        );
     }
 }
 

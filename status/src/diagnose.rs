@@ -14,6 +14,7 @@ mod delegate;
 mod hosts;
 mod keys;
 mod lifecycle;
+mod lockout;
 mod migration;
 mod nodes;
 mod other_signers;

@@ -19,7 +19,7 @@ use tezos::PublicKeyHash;
 pub use self::key::{Delegate, DelegateKey, KeyFacts};
 pub use self::misses::RecentMisses;
 pub use self::node::{NodeFacts, NodeReport, Role, StuckReason, UnreachableReason};
-use crate::{Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival};
+use crate::{Attribution, Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival};
 
 /// The block time on Mainnet, in seconds.
 pub const BLOCK_TIME_S: u64 = 6;
@@ -235,11 +235,11 @@ impl Facts {
         self.minute_ms.saturating_mul(count).div_ceil(1000)
     }
 
-    /// Returns the refused and failed requests of all nodes.
+    /// Returns the refused and failed requests of all nodes, whoever sent them.
     ///
     /// Requests from before the last change to their key are omitted, because the advice in a
     /// refusal could undo that change. Conflicts carry no such advice, so they remain.
-    pub(crate) fn rejections(&self) -> impl Iterator<Item = &RejectionStats> {
+    pub(crate) fn rejections_from_anyone(&self) -> impl Iterator<Item = &RejectionStats> {
         self.nodes
             .iter()
             .flat_map(|node| &node.facts.diagnostics.rejections)
@@ -250,6 +250,14 @@ impl Facts {
                     .map(|key| key.generation);
                 generation == requests.generation || requests.last.reason == Reason::Conflict
             })
+    }
+
+    /// Returns the rejected requests that a diagnosis can rely on.
+    ///
+    /// **Invariant:** a stranger's request never chooses the status or its advice.
+    pub(crate) fn rejections(&self) -> impl Iterator<Item = &RejectionStats> {
+        self.rejections_from_anyone()
+            .filter(|requests| requests.attribution == Attribution::Client)
     }
 
     pub(crate) fn rejections_for(

@@ -42,6 +42,29 @@ pub enum Severity {
     Nothing,
 }
 
+impl Severity {
+    /// Every severity, from most to least serious.
+    pub const ALL: [Self; 6] = [
+        Self::Stake,
+        Self::Now,
+        Self::Soon,
+        Self::Later,
+        Self::Little,
+        Self::Nothing,
+    ];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Stake => "stake",
+            Self::Now => "now",
+            Self::Soon => "soon",
+            Self::Later => "later",
+            Self::Little => "little",
+            Self::Nothing => "nothing",
+        }
+    }
+}
+
 labels! {
     /// Identifies a kind of problem. Problems of equal severity are listed in this order, which
     /// puts likely causes before their effects.
@@ -77,6 +100,7 @@ labels! {
         Conflict = "conflict",
         Missed = "missed",
         NoSpare = "no_spare",
+        SpendingRefused = "spending_refused",
         SharedBakers = "shared_bakers",
         BakerBehind = "baker_behind",
         Balancer = "balancer",

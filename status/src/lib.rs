@@ -34,8 +34,8 @@ pub use facts::{
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};
 pub use node_diagnostics::{
-    DrillHistory, Fault, NodeDiagnostics, OpenInvitation, RejectedRequest, RejectionStats,
-    SigningLatency,
+    Attribution, DrillHistory, Fault, NodeDiagnostics, OpenInvitation, RejectedRequest,
+    RejectionStats, SigningLatency,
 };
 pub use overview::Overview;
 pub use page::page;

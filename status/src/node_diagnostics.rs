@@ -120,7 +120,7 @@ pub struct SigningLatency {
     pub slowest_us: u64,
 }
 
-/// A group of rejected requests with the same key, message kind and reason.
+/// A group of rejected requests with the same key, message kind, reason and attribution.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RejectionStats {
     pub last: RejectedRequest,
@@ -135,6 +135,27 @@ pub struct RejectionStats {
     pub in_a_row: u64,
     /// The levels of the most recent requests that could be decoded.
     pub levels: BTreeSet<Level>,
+    /// Versions up to 0.9.0 send neither this field nor the next one.
+    #[serde(default)]
+    pub attribution: Attribution,
+    /// Whether an authorized key requested something that [can spend](rules::cost::Cost::can_spend)
+    /// and was refused.
+    #[serde(default)]
+    pub is_spending_attempt: bool,
+}
+
+/// Who sent a rejected request, from the most to the least credible.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Attribution {
+    /// A client that the policy accepts: an authorized key, or anyone if authentication is off.
+    #[default]
+    Client,
+    /// An unauthenticated sender at an address that has received consensus signatures.
+    BakerHost,
+    /// Any other unauthenticated sender, and whoever posts a body that contains no message.
+    #[serde(other)]
+    Stranger,
 }
 
 /// A request that was refused or that failed.
@@ -145,7 +166,7 @@ pub struct RejectedRequest {
     pub kind: String,
     /// The key, if it is enrolled.
     pub key: Option<PublicKeyHash>,
-    /// The error message that the client received.
+    /// The error message that the client received, or a neutral one if it failed to authenticate.
     pub text: String,
     /// The client's address.
     pub sender: String,

@@ -58,13 +58,6 @@ impl Status {
             .map(|key| KeyCycleStats::new(&facts, key, urgent_by_key.get(&key.hash).copied()))
             .collect();
 
-        let mut unsigned: Vec<_> = facts
-            .rejections()
-            .map(|requests| requests.last.clone())
-            .collect();
-        unsigned.sort_by_key(|request| request.age_s);
-        unsigned.truncate(REJECTED_REQUESTS_MAX);
-
         let problems = collapse_similar(&diagnosed);
         Self {
             warnings: problems
@@ -80,7 +73,7 @@ impl Status {
             problems: Some(problems),
             load_balancers: load_balancers(&Vec::from_iter(facts.reachable_voters())),
             keys,
-            unsigned,
+            unsigned: latest_rejections(&facts),
             facts,
         }
     }
@@ -187,6 +180,20 @@ impl Deref for Status {
     fn deref(&self) -> &Facts {
         &self.facts
     }
+}
+
+/// Lists rejected requests, newest first. If there are too many, strangers' requests are left out
+/// before the baker's.
+fn latest_rejections(facts: &Facts) -> Vec<RejectedRequest> {
+    let mut groups: Vec<_> = facts.rejections_from_anyone().collect();
+    groups.sort_by_key(|requests| (requests.attribution, requests.last.age_s));
+    groups.truncate(REJECTED_REQUESTS_MAX);
+
+    groups.sort_by_key(|requests| requests.last.age_s);
+    groups
+        .iter()
+        .map(|requests| requests.last.clone())
+        .collect()
 }
 
 fn collapse_similar(sorted: &[Problem]) -> Vec<Problem> {

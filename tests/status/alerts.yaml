@@ -17,6 +17,23 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
 
+  - name: refusals page only once the status attributes them to the baker
+    interval: 1m
+    input_series:
+      - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="malformed"}', values: "0+20x20" }
+      - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="not_authenticated"}', values: "0+20x20" }
+      - { series: 'quorate_failures_total{job="quorate",instance="n1",reason="timeout"}', values: "0x20" }
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="unknown_message"}', values: "0x15 1x4" }
+      - { series: 'quorate_problem_severity{job="quorate",instance="n1",cost="now"}', values: "0x15 1x4" }
+      - { series: 'quorate_problem_severity{job="quorate",instance="n1",cost="later"}', values: "1x20" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 15m, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateSignsNothing",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateUnknownMessage",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+
   - name: one of two bakers stops, and what the other one got first pages nobody
     interval: 1m
     input_series:

@@ -21,6 +21,11 @@ impl Query {
     /// The query of `GET /bls_prove_possession/<pkh>`.
     pub(crate) const PROVE: &'static [&'static str] = &["authentication", "bls_pk"];
 
+    /// Returns the `authentication` parameter of a query whose other parameters may be invalid.
+    pub(crate) fn find_authentication(text: Option<&str>) -> Option<String> {
+        Self::parse(text, &["authentication"]).ok()?.authentication
+    }
+
     /// Parses a query string. `known` lists the parameters that the route uses.
     pub(crate) fn parse(text: Option<&str>, known: &[&str]) -> Result<Self, String> {
         let mut query = Self::default();

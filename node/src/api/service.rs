@@ -60,13 +60,24 @@ impl SignerService {
     }
 
     async fn try_respond(&self, request: Request<Body>) -> Result<HttpResponse, RequestError> {
-        let route = match self.check_head(&request) {
+        let client = ClientAddress::from_request(&request);
+        let route = match self.find_route(&request) {
             Ok(route) => route,
             Err(error) => {
                 body::discard(request, &self.config.limits);
                 return Err(error);
             }
         };
+
+        let is_post = request.method() == Method::POST;
+        if let Err(error) = check_headers(&request) {
+            body::discard(request, &self.config.limits);
+            if is_post && let Route::Key(key) = route {
+                self.record_rejection(client, key, Vec::new(), None, &error)
+                    .await;
+            }
+            return Err(error);
+        }
 
         match route {
             Route::AuthorizedKeys => Ok(self.authorized_keys()),
@@ -75,12 +86,11 @@ impl SignerService {
                 text: "List known keys request not allowed.",
                 setting: "allow_list_known_keys",
             }),
-            Route::Key(key) if request.method() == Method::POST => self.sign(key, request).await,
+            Route::Key(key) if is_post => self.sign(key, request, client).await,
             Route::Key(key) => Ok(self.public_key(key)),
             Route::ProvePossession(key) if self.config.allow_to_prove_possession => {
                 let query = parse_query(&request, Query::PROVE)?;
-                self.prove(key, query, ClientAddress::from_request(&request))
-                    .await
+                self.prove(key, query, client).await
             }
             Route::ProvePossession(_) => Err(RequestError::Disabled {
                 text: "Request to prove possession is not allowed.",
@@ -89,9 +99,9 @@ impl SignerService {
         }
     }
 
-    /// Validates the method, path and headers. These and the later checks run in the same order as
+    /// Validates the method and path. These and the later checks run in the same order as
     /// octez-signer's, so that a request with several problems gets the same error from both.
-    fn check_head(&self, request: &Request<Body>) -> Result<Route, RequestError> {
+    fn find_route(&self, request: &Request<Body>) -> Result<Route, RequestError> {
         if request.method() == Method::HEAD {
             return Err(RequestError::Head);
         }
@@ -102,38 +112,24 @@ impl SignerService {
         if !allowed.split(", ").any(|allowed| allowed == method) {
             return Err(RequestError::Method { allowed });
         }
-
-        let is_post = request.method() == Method::POST;
-        let error = if is_post && !negotiation::has_json_body(request.headers()) {
-            RequestError::ContentType
-        } else if !negotiation::accepts_json(request.headers()) {
-            RequestError::NotAcceptable
-        } else {
-            return Ok(route);
-        };
-
-        if is_post && let Route::Key(key) = route {
-            self.record_rejection(
-                ClientAddress::from_request(request),
-                key,
-                Vec::new(),
-                &error,
-            );
-        }
-        Err(error)
+        Ok(route)
     }
 
     async fn sign(
         &self,
         key: PublicKeyHash,
         request: Request<Body>,
+        client: ClientAddress,
     ) -> Result<HttpResponse, RequestError> {
-        let client = ClientAddress::from_request(&request);
+        let uri = request.uri().clone();
         let query = parse_query(&request, Query::SIGN);
         // Read the message even after a bad query, so that the status can say what wasn't signed.
         let message = self.read_message(request).await;
         if let Err(error) = query.as_ref().and(message.as_ref()) {
-            self.record_rejection(client, key, message.clone().unwrap_or_default(), error);
+            let bytes = message.clone().unwrap_or_default();
+            let authentication = Query::find_authentication(uri.query());
+            self.record_rejection(client, key, bytes, authentication, error)
+                .await;
         }
         let query = query?;
         let bytes = message?;
@@ -165,11 +161,12 @@ impl SignerService {
 
     /// Records a malformed signing request as a refusal. Otherwise, a baker whose requests we can't
     /// parse would seem to have stopped sending any. `bytes` is empty if the message wasn't read.
-    fn record_rejection(
+    async fn record_rejection(
         &self,
         client: ClientAddress,
         key: PublicKeyHash,
         bytes: Vec<u8>,
+        authentication: Option<String>,
         error: &RequestError,
     ) {
         let is_interrupted = matches!(
@@ -183,13 +180,13 @@ impl SignerService {
         let request = SignerRequest::Sign(SignRequest {
             key,
             bytes,
-            authentication: None,
+            authentication,
             version: None,
             authorized_only: self.authorized_only(),
         });
         let reason =
             format!("{error}; if your baker sent this, check any proxy, or upgrade Quorate");
-        self.path.record_malformed(client, &request, reason);
+        self.path.record_malformed(client, &request, reason).await;
     }
 
     async fn prove(
@@ -265,12 +262,7 @@ impl SignerService {
     fn authorized_keys(&self) -> HttpResponse {
         let state = self.path.replica().state();
         // Octez asks before every signature, and many keys share a baker, so hash each one once.
-        let bakers: BTreeSet<&PublicKey> = state
-            .keys
-            .values()
-            .filter(|key| key.enabled)
-            .flat_map(|key| &key.policy.authorized_keys)
-            .collect();
+        let bakers = state.authorized_keys();
         let clients: BTreeSet<_> = bakers.into_iter().map(PublicKey::hash).collect();
 
         // `{}` means that no authentication is required. An empty list would make Octez fail.
@@ -287,6 +279,16 @@ impl Handler for SignerService {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> HttpResponse {
         self.respond(request.map(Body::new)).await
     }
+}
+
+fn check_headers(request: &Request<Body>) -> Result<(), RequestError> {
+    if request.method() == Method::POST && !negotiation::has_json_body(request.headers()) {
+        return Err(RequestError::ContentType);
+    }
+    if !negotiation::accepts_json(request.headers()) {
+        return Err(RequestError::NotAcceptable);
+    }
+    Ok(())
 }
 
 fn parse_query(request: &Request<Body>, known: &[&str]) -> Result<Query, RequestError> {

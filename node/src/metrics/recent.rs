@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use status::{Reason, RejectionStats, SigningLatency};
+use status::{Attribution, Reason, RejectionStats, SigningLatency};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::Instant;
 
@@ -60,6 +60,9 @@ struct RejectionGroup {
     key: Option<PublicKeyHash>,
     kind: &'static str,
     reason: Reason,
+    // These keep a harmless or unauthenticated request from replacing one that matters.
+    attribution: Attribution,
+    is_spending_attempt: bool,
 }
 
 #[derive(Debug)]
@@ -71,6 +74,11 @@ struct LastRejection {
 impl LastRejection {
     fn is_recent(&self) -> bool {
         self.at.elapsed() < RECENT_WINDOW
+    }
+
+    /// An attempt to spend pages nobody, so it must still be there when the operator next looks.
+    fn can_be_a_problem(&self) -> bool {
+        self.is_recent() || self.stats.is_spending_attempt
     }
 }
 
@@ -108,17 +116,19 @@ impl RecentActivity {
     }
 
     fn end_rejection_streaks(&mut self, key: PublicKeyHash, kind: &'static str) {
-        // `AboveHead` and `Other` are the first and last reasons in sort order.
+        // The last three fields have their lowest values in sort order.
         let first = RejectionGroup {
             key: Some(key),
             kind,
             reason: Reason::AboveHead,
+            attribution: Attribution::Client,
+            is_spending_attempt: false,
         };
-        let last = RejectionGroup {
-            reason: Reason::Other,
-            ..first
-        };
-        for (_, rejection) in self.rejections.range_mut(first..=last) {
+        let streaks = self
+            .rejections
+            .range_mut(first..)
+            .take_while(|(group, _)| group.key == Some(key) && group.kind == kind);
+        for (_, rejection) in streaks {
             rejection.stats.in_a_row = 0;
         }
     }
@@ -131,6 +141,13 @@ impl RecentActivity {
         self.deliveries.insert((host, key), Instant::now());
     }
 
+    /// Returns whether this node has returned a consensus signature to a host.
+    pub(crate) fn is_baker_host(&self, host: IpAddr) -> bool {
+        self.deliveries
+            .keys()
+            .any(|(recipient, _)| *recipient == host)
+    }
+
     /// Returns the age in seconds of each key's last consensus signature for a host.
     pub(crate) fn deliveries_to(&self, host: IpAddr) -> BTreeMap<PublicKeyHash, u64> {
         self.deliveries
@@ -140,12 +157,14 @@ impl RecentActivity {
             .collect()
     }
 
-    /// Records a rejection, merging it with earlier ones for the same key, kind and reason.
+    /// Records a rejection, merging it with the earlier ones in its group.
     pub(crate) fn record_rejection(&mut self, kind: &'static str, mut stats: RejectionStats) {
         let group = RejectionGroup {
             key: stats.last.key,
             kind,
             reason: stats.last.reason,
+            attribution: stats.attribution,
+            is_spending_attempt: stats.is_spending_attempt,
         };
 
         if let Some(previous) = self.rejections.remove(&group) {
@@ -187,13 +206,18 @@ impl RecentActivity {
             .values()
             .filter(|rejection| rejection.at.elapsed() < DAY)
             .collect();
-        rejections.sort_by_key(|rejection| Reverse(rejection.at));
 
-        let recent_count = rejections
-            .iter()
-            .filter(|rejection| rejection.is_recent())
-            .count();
-        rejections.truncate(recent_count.clamp(REPORTED_MIN, REPORTED_MAX));
+        // Strangers get only the places that are left, or they could push a conflict off the list.
+        rejections.sort_by_key(|rejection| {
+            (
+                !rejection.can_be_a_problem(),
+                rejection.stats.attribution,
+                Reverse(rejection.at),
+            )
+        });
+        let relevant_count = rejections.partition_point(|rejection| rejection.can_be_a_problem());
+        rejections.truncate(relevant_count.clamp(REPORTED_MIN, REPORTED_MAX));
+        rejections.sort_by_key(|rejection| Reverse(rejection.at));
 
         let mut reports = Vec::new();
         for rejection in rejections {
@@ -211,6 +235,50 @@ impl RecentActivity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn refused_operation(reason: Reason, is_spending_attempt: bool) -> RejectionStats {
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
+        RejectionStats {
+            last: status::RejectedRequest {
+                reason,
+                kind: "operation".to_owned(),
+                key: Some(key),
+                text: String::new(),
+                sender: String::new(),
+                count: 1,
+                age_s: 0,
+            },
+            requested_key: key,
+            generation: Some(1),
+            kind: None,
+            in_a_row: 1,
+            levels: [].into(),
+            attribution: Attribution::Client,
+            is_spending_attempt,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_to_spend_is_reported_for_a_day_despite_later_refusals() {
+        let mut recent = RecentActivity::default();
+        recent.record_rejection(
+            "operation",
+            refused_operation(Reason::OperationNotAllowed, true),
+        );
+
+        for hour in 1..=24 {
+            tokio::time::advance(HOUR).await;
+            for reason in [Reason::OperationNotAllowed, Reason::Malformed] {
+                recent.record_rejection("operation", refused_operation(reason, false));
+            }
+
+            let is_reported = recent
+                .rejections()
+                .iter()
+                .any(|stats| stats.is_spending_attempt);
+            assert_eq!(is_reported, hour < 24, "after {hour} hours");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn latency_covers_only_the_last_hour() {

@@ -5,7 +5,7 @@ use std::sync::Weak;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use status::{Code, Status};
+use status::{Code, Severity, Status};
 
 use super::health::family;
 use crate::facts::Observer;
@@ -23,7 +23,8 @@ impl Collector for ProblemMetric {
             .unwrap_or_default();
 
         encode_baker_levels(&mut encoder, &status)?;
-        encode_problems(&mut encoder, &status)
+        encode_problems(&mut encoder, &status)?;
+        encode_severities(&mut encoder, &status)
     }
 }
 
@@ -57,4 +58,19 @@ fn encode_problems(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt:
 
     let help = "1 while `quorate status` lists a problem with this code";
     family(encoder, "problem", help, samples)
+}
+
+/// The label is named as in the JSON output, because alerting rules set their own `severity`.
+fn encode_severities(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt::Result {
+    let problems = status.problems();
+    let samples = Severity::ALL.into_iter().map(|severity| {
+        let is_present = problems.iter().any(|problem| problem.severity == severity);
+        (
+            vec![("cost", severity.name().to_owned())],
+            i64::from(is_present),
+        )
+    });
+
+    let help = "1 while `quorate status` lists a problem with this severity";
+    family(encoder, "problem_severity", help, samples)
 }

@@ -1,78 +1,44 @@
 //! Reports each reply to the Prometheus metrics, the status page's recent activity and any failover
 //! drill that is running.
 
-use std::time::Duration;
-
-use rules::state::{EnrolledKey, State};
-use status::{Reason, RejectedRequest, RejectionStats};
+use rules::cost::Permission;
+use rules::state::EnrolledKey;
+use status::{Attribution, Reason, RejectedRequest, RejectionStats};
 use tezos::message::SignableMessage;
 use tezos::{Kind, Level};
 
 use super::context::RequestContext;
-use super::origin::Origin;
+use super::sender::Authentication;
 use crate::metrics::{Metrics, RequestOutcome, RequestRoute};
-use crate::request::reply::{ErrorDescription, RefusalContext, Reply};
+use crate::request::reply::{RefusalContext, Reply};
 use crate::request::{ClientAddress, SignerRequest};
 
-/// Records a final reply. For a forwarded request, both the follower and the leader call this.
-pub(super) fn record(
+/// Counts a final reply. For a forwarded request, both the follower and the leader call this.
+pub(super) fn count(
     context: &RequestContext<'_>,
     reply: &Reply,
     route: RequestRoute,
-    state: &State,
     metrics: &Metrics,
 ) {
     let request = context.request;
-    let elapsed = context.started.elapsed();
-    metrics.count_reply(request.label(), reply, route, elapsed);
-
-    let key = request.key();
-    let enrolled = state.keys.get(&key);
-    let error = reply.describe_error(RefusalContext {
-        enrolled,
-        ..RefusalContext::default()
-    });
-    let reason = error.as_ref().map(|error| error.reason);
+    metrics.count_reply(request.label(), reply, route, context.started.elapsed());
 
     // Count each conflict once, on the node that decided it. The route is `Leader` on a follower
     // that only relays the reply.
-    if reason == Some(Reason::Conflict) && route != RequestRoute::Leader {
-        metrics.count_conflict(&key);
-    }
-
-    // These refusals are routine with redundant bakers, and shouldn't show up as problems.
-    if reason == Some(Reason::OtherBaker) {
-        return;
-    }
-
-    // The rest describes what clients experience, so it is left to the node that they contacted.
-    let Origin::Client(client) = context.origin else {
-        return;
-    };
-
-    let is_drill_running = metrics.outcomes.receiver_count() > 0;
-    if is_drill_running {
-        let outcome = RequestOutcome {
-            key,
-            place: decode_kind_and_level(request),
-            took: elapsed,
-            error: error.as_ref().map(|error| error.text.clone()),
-        };
-        metrics.outcomes.send(outcome).ok();
-    }
-
-    match error {
-        None => record_signature(request, client, elapsed, metrics),
-        Some(error) => record_error(request, client, enrolled, error, metrics),
+    if reply.reason() == Some(Reason::Conflict.name()) && route != RequestRoute::Leader {
+        metrics.count_conflict(&request.key());
     }
 }
 
-fn record_signature(
-    request: &SignerRequest,
+/// Records that this node has returned a signature to its own client.
+pub(super) fn record_signature(
+    context: &RequestContext<'_>,
     client: ClientAddress,
-    elapsed: Duration,
     metrics: &Metrics,
 ) {
+    report_to_drill(context, None, metrics);
+
+    let request = context.request;
     let mut recent = metrics.recent.lock();
 
     // Any wallet can request an operation, so only a consensus message shows that a baker is
@@ -82,19 +48,49 @@ fn record_signature(
     {
         recent.record_delivery(host, request.key());
     }
-    recent.record_signature(request.key(), request.label(), elapsed);
+    recent.record_signature(request.key(), request.label(), context.started.elapsed());
 }
 
-fn record_error(
-    request: &SignerRequest,
+/// Records that this node has returned a refusal or a failure to its own client.
+pub(super) fn record_rejection(
+    context: &RequestContext<'_>,
+    reply: &Reply,
     client: ClientAddress,
+    authentication: Authentication,
     enrolled: Option<&EnrolledKey>,
-    error: ErrorDescription,
     metrics: &Metrics,
 ) {
+    let Some(error) = reply.describe_error(RefusalContext {
+        enrolled,
+        ..RefusalContext::default()
+    }) else {
+        return;
+    };
+    let reason = error.reason;
+
+    // These refusals are routine with redundant bakers, and shouldn't show up as problems.
+    if reason == Reason::OtherBaker {
+        return;
+    }
+
+    let request = context.request;
+    let attribution = attribute(request, client, authentication, metrics);
+    if attribution == Attribution::Client {
+        report_to_drill(context, Some(&error.text), metrics);
+    }
+
+    // The reply's advice is meant for whoever sent the request, who may not be the operator.
+    let text = match authentication {
+        Authentication::MissingOrInvalid => format!(
+            "a request without valid authentication was rejected ({})",
+            reason.name()
+        ),
+        Authentication::Valid | Authentication::NotRequired => error.text,
+    };
+
     // An implausible level would scroll the real ones off the status page's level strip.
     let is_implausible = matches!(
-        error.reason,
+        reason,
         Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed
     );
     let level = if is_implausible {
@@ -103,13 +99,17 @@ fn record_error(
         decode_kind_and_level(request).map(|(_, level)| level)
     };
 
+    let is_spending_attempt = authentication == Authentication::Valid
+        && enrolled.is_some()
+        && !reason.is_failure()
+        && can_spend(request);
     let rejection = RejectionStats {
         last: RejectedRequest {
-            reason: error.reason,
+            reason,
             kind: request.label().to_owned(),
             // Rejections are grouped by this field, so made-up keys must all share `None`.
             key: enrolled.map(|_| request.key()),
-            text: error.text,
+            text,
             sender: client.to_string(),
             count: 1,
             age_s: 0,
@@ -119,11 +119,64 @@ fn record_error(
         kind: consensus_kind(request),
         in_a_row: 1,
         levels: level.into_iter().collect(),
+        attribution,
+        is_spending_attempt,
     };
     metrics
         .recent
         .lock()
         .record_rejection(request.label(), rejection);
+}
+
+fn report_to_drill(context: &RequestContext<'_>, error: Option<&str>, metrics: &Metrics) {
+    let is_drill_running = metrics.outcomes.receiver_count() > 0;
+    if !is_drill_running {
+        return;
+    }
+
+    let outcome = RequestOutcome {
+        key: context.request.key(),
+        place: decode_kind_and_level(context.request),
+        took: context.started.elapsed(),
+        error: error.map(str::to_owned),
+    };
+    metrics.outcomes.send(outcome).ok();
+}
+
+fn attribute(
+    request: &SignerRequest,
+    client: ClientAddress,
+    authentication: Authentication,
+    metrics: &Metrics,
+) -> Attribution {
+    // A body without a message is typically a monitoring probe or a port scan.
+    if matches!(request, SignerRequest::Sign(sign) if sign.bytes.is_empty()) {
+        return Attribution::Stranger;
+    }
+    if authentication != Authentication::MissingOrInvalid {
+        return Attribution::Client;
+    }
+
+    match client.host() {
+        Some(host) if metrics.recent.lock().is_baker_host(host) => Attribution::BakerHost,
+        Some(_) | None => Attribution::Stranger,
+    }
+}
+
+/// Returns whether signing a request could have cost the baker any of its tez.
+fn can_spend(request: &SignerRequest) -> bool {
+    let is_costly = |permission: Permission| permission.risk().cost.can_spend();
+    if let SignerRequest::Prove(prove) = request {
+        return is_costly(prove.permission());
+    }
+
+    match SignableMessage::decode(request.key().curve(), request.bytes().to_vec()) {
+        Ok(SignableMessage::Operation(operation)) => operation
+            .contents()
+            .iter()
+            .any(|content| is_costly(Permission::Operation(content.name()))),
+        Ok(SignableMessage::Consensus(_)) | Err(_) => false,
+    }
 }
 
 /// Returns the message type that the magic byte indicates, even if the rest is malformed.

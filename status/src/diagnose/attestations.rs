@@ -19,7 +19,9 @@ use tezos::{Kind, Level};
 use super::activation::activation_notice;
 use super::refusals::may_be_foreign;
 use crate::phrasing::duration;
-use crate::{BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Reason, RejectionStats, Severity};
+use crate::{
+    Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Reason, RejectionStats, Severity,
+};
 
 /// How long a baker can miss its rights before an alert fires. This leaves time for a restart.
 const ALERT_MINUTES: u64 = 5;
@@ -274,6 +276,7 @@ fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
         .flat_map(|node| &node.facts.diagnostics.rejections)
         .any(|requests| {
             requests.requested_key == key.hash
+                && requests.attribution == Attribution::Client
                 && requests.generation != Some(key.generation)
                 && requests.last.age_s < THREE_LEVELS_S
         });
@@ -282,8 +285,9 @@ fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
     }
 
     problem.with_command(
-        "No attestation requests are arriving. Check that your baker is running and connected \
-         to this cluster, or disable the key if you have retired it. On the baker host, run",
+        "No valid attestation requests are arriving. Check that your baker is running and \
+         connected to this cluster, or disable the key if you have retired it. On the baker host, \
+         run",
         "quorate check",
     )
 }

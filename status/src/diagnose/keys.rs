@@ -6,7 +6,7 @@ use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
-use super::{attestations, delegate, migration, refusals, registration};
+use super::{attestations, delegate, lockout, migration, refusals, registration};
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
@@ -64,6 +64,10 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
         keys.iter()
             .filter_map(|key| registration::diagnose(facts, key)),
     );
+    problems.extend(
+        keys.iter()
+            .filter_map(|key| refusals::spending_attempt(facts, key)),
+    );
     problems.extend(keys.iter().find_map(|key| delegate::unknown_protocol(key)));
     problems.extend(
         keys.iter()
@@ -109,6 +113,7 @@ fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 
     refusal
         .into_iter()
+        .chain(lockout::diagnose(facts, key))
         .chain(attestations::diagnose(facts, key))
         .min_by_key(|problem| problem.severity)
 }

@@ -4,18 +4,21 @@
 //! There, `in_a_row` counts the requests since the node last returned a signature for that key and
 //! kind, while `last.count` counts them since it started. `kind` is `None` except for consensus
 //! messages.
+//!
+//! Requests that lack a required authentication don't reach these rules, and are left to
+//! [`lockout`](super::lockout).
 
 use tezos::Kind;
 
-use crate::phrasing::capitalize;
-use crate::{Code, Facts, Problem, Reason, RejectionStats, Severity, manual};
+use crate::phrasing::{capitalize, duration};
+use crate::{Code, Facts, KeyFacts, Problem, Reason, RejectionStats, Severity, manual};
 
 /// How long a refusal is reported if no signature follows. This leaves time for an alert to fire.
 const REPORTED_MINUTES: u64 = 10;
 /// The number of consecutive rejected requests that indicates a persistent problem.
-const REPEATED: u64 = 3;
+pub(super) const REPEATED: u64 = 3;
 /// The possible error when comparing two ages that were rounded to seconds.
-const ROUNDING_S: u64 = 2;
+pub(super) const ROUNDING_S: u64 = 2;
 
 /// Returns the problem, if any, that one group of rejected requests indicates.
 ///
@@ -26,13 +29,14 @@ pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Probl
     let last = &requests.last;
     let key = requests.requested_key;
 
-    // A key's summary explains the wait for its first level, and a competing cluster has its own
-    // problem.
-    let is_reported_elsewhere = matches!(
-        last.reason,
-        Reason::BelowFirstLevel | Reason::LostClusterSigns
-    );
-    if is_reported_elsewhere || last.age_s >= facts.minutes_to_seconds(REPORTED_MINUTES) {
+    // A key's summary explains the wait for its first level, and a competing cluster and an attempt
+    // to spend have their own problems.
+    let is_reported_elsewhere = requests.is_spending_attempt
+        || matches!(
+            last.reason,
+            Reason::BelowFirstLevel | Reason::LostClusterSigns
+        );
+    if is_reported_elsewhere || has_expired(facts, requests) {
         return None;
     }
     if last.reason == Reason::Conflict {
@@ -72,7 +76,44 @@ pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Probl
     ))
 }
 
-/// Returns whether the requests could have come from a stranger or a test instead of the baker.
+/// Warns that an authorized key has tried to spend, which is either the operator's oversight or a
+/// sign of an intruder on the baker host. Nothing was lost, so this doesn't page.
+///
+/// An intruder can obtain other signatures, so those don't clear the warning. It lasts for as long
+/// as the node reports the request, or until the operator changes the key.
+pub(super) fn spending_attempt(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+    let last = facts
+        .rejections_for(key.hash)
+        .filter(|requests| requests.is_spending_attempt)
+        .map(|requests| &requests.last)
+        .min_by_key(|last| last.age_s)?;
+
+    let diagnosis = format!(
+        "Quorate refused an authenticated request for {} that could have cost you funds",
+        key.hash
+    );
+    let fix = format!(
+        "It came from {}, {} ago. If it wasn't yours, your baker host may be compromised: allow \
+         nothing, and follow {}.\n\
+         The reply was: {}.\n\
+         This warning clears after a day, or when you edit the key.",
+        facts.describe_host(&last.sender),
+        duration(last.age_s),
+        manual::page("compromised-baker-host"),
+        last.text
+    );
+    Some(
+        Problem::new(Code::SpendingRefused, Severity::Later, diagnosis)
+            .with_key(key.hash)
+            .with_fix(fix),
+    )
+}
+
+pub(super) const fn has_expired(facts: &Facts, requests: &RejectionStats) -> bool {
+    requests.last.age_s >= facts.minutes_to_seconds(REPORTED_MINUTES)
+}
+
+/// Returns whether the reason suggests a test or another client instead of the baker.
 pub(super) const fn may_be_foreign(requests: &RejectionStats) -> bool {
     matches!(
         requests.last.reason,
@@ -90,7 +131,7 @@ fn is_serious(requests: &RejectionStats) -> bool {
 }
 
 /// Returns whether the key has signed since, possibly through another node.
-fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
+pub(super) fn is_resolved(facts: &Facts, requests: &RejectionStats) -> bool {
     if requests.in_a_row == 0 {
         return true;
     }

@@ -5,8 +5,8 @@ use rules::health::Power;
 use rules::member::Fingerprint;
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Delegate, DelegateKey, Facts, KeyFacts, NodeDiagnostics, NodeFacts, NodeReport, Reason,
-    RecentMisses, RejectedRequest, RejectionStats, Role, SigningLatency,
+    Attribution, Delegate, DelegateKey, Facts, KeyFacts, NodeDiagnostics, NodeFacts, NodeReport,
+    Reason, RecentMisses, RejectedRequest, RejectionStats, Role, SigningLatency,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -240,6 +240,8 @@ pub(crate) fn refuse<'a>(
         kind: Some(Kind::Attestation),
         in_a_row: count.into(),
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
+        attribution: Attribution::Client,
+        is_spending_attempt: false,
     });
     rejections.last_mut().unwrap()
 }

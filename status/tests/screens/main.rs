@@ -12,6 +12,7 @@ mod cluster;
 mod headlines;
 mod rendering;
 mod situations;
+mod strangers;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};

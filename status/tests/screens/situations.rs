@@ -459,6 +459,19 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         refuse(facts, Reason::NotAuthenticated, 1, "missing authentication").kind =
             Some(Kind::Block)
     }),
+    ("baker cannot authenticate", |facts| {
+        silent(facts, 30);
+        refuse(facts, Reason::BadAuthentication, 5, "rejected").attribution =
+            status::Attribution::Stranger;
+    }),
+    ("drain refused last night", |facts| {
+        let text = "the key may not sign drain_delegate operations";
+        let requests = refuse(facts, Reason::OperationNotAllowed, 1, text);
+        requests.kind = None;
+        requests.levels.clear();
+        requests.last.age_s = 8 * 3600;
+        requests.is_spending_attempt = true;
+    }),
     ("block that another node has signed", |facts| {
         let failed = refuse(facts, Reason::NoLeader, 3, "no leader");
         failed.kind = Some(Kind::Block);

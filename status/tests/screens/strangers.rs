@@ -1,0 +1,103 @@
+//! R53: a stranger's request never chooses the status or its advice.
+
+use rules::state::KeyRole;
+use status::{Attribution, Code, Facts, Overview, Reason, Status};
+use tezos::Kind;
+
+use crate::cluster::{HEAD, hash, healthy, key, level, refuse, silent, the_key, without_rights};
+use crate::facts;
+use crate::situations::SITUATIONS;
+
+const AUTHENTICATION: [Reason; 2] = [Reason::NotAuthenticated, Reason::BadAuthentication];
+
+/// Adds a fresh burst of refused requests of every kind, for levels above the head.
+fn add_burst(facts: &mut Facts, reason: Reason, attribution: Attribution) {
+    for kind in [None, Some(Kind::Block), Some(Kind::Attestation)] {
+        let requests = refuse(facts, reason, 9, "rejected");
+        requests.attribution = attribution;
+        requests.kind = kind;
+        requests.last.age_s = 0;
+        requests.levels = (HEAD + 1..HEAD + 10).map(level).collect();
+    }
+}
+
+/// Returns everything on the status page except for the list of rejected requests.
+fn overview(facts: Facts) -> serde_json::Value {
+    let mut status = Status::new(facts);
+    status.unsigned.clear();
+    serde_json::to_value(Overview::new(&status)).unwrap()
+}
+
+fn reports_lockout(mut facts: Facts, attribution: Attribution) -> bool {
+    add_burst(&mut facts, Reason::BadAuthentication, attribution);
+    let problems = Status::new(facts).problems();
+    problems
+        .iter()
+        .any(|problem| problem.code == Code::Refused && problem.stops_baking())
+}
+
+fn between_rights(seconds: u32) -> Facts {
+    let mut facts = healthy(3);
+    without_rights(&mut facts, seconds);
+    facts
+}
+
+fn companion() -> Facts {
+    let mut facts = between_rights(300);
+    the_key(&mut facts).policy.role = KeyRole::Companion;
+    facts.enrolled.insert(hash(1), key(1));
+    facts
+}
+
+#[test]
+fn unauthenticated_junk_changes_nothing_in_any_situation_r53() {
+    for (name, _) in SITUATIONS {
+        let mut with_junk = facts(name);
+        if with_junk.nodes.is_empty() {
+            continue;
+        }
+        for reason in Reason::ALL
+            .iter()
+            .filter(|reason| !AUTHENTICATION.contains(reason))
+        {
+            add_burst(&mut with_junk, *reason, Attribution::Stranger);
+            add_burst(&mut with_junk, *reason, Attribution::BakerHost);
+        }
+        assert_eq!(overview(with_junk), overview(facts(name)), "{name}");
+    }
+}
+
+#[test]
+fn a_stranger_who_imitates_a_baker_changes_nothing_while_no_signature_is_due_r53() {
+    let mut retired = between_rights(7200);
+    the_key(&mut retired).enabled = false;
+    retired.enrolled.insert(hash(1), key(1));
+
+    for quiet in [between_rights(5), between_rights(300), companion(), retired] {
+        let mut with_requests = quiet.clone();
+        for reason in AUTHENTICATION {
+            add_burst(&mut with_requests, reason, Attribution::Stranger);
+        }
+        assert_eq!(overview(with_requests), overview(quiet));
+    }
+}
+
+#[test]
+fn failed_authentication_is_an_outage_if_the_key_has_stopped_or_never_signed_r53() {
+    let mut stopped = healthy(3);
+    silent(&mut stopped, 30);
+    assert!(reports_lockout(stopped, Attribution::Stranger));
+
+    let mut unused = healthy(3);
+    the_key(&mut unused).last_signed.clear();
+    assert!(reports_lockout(unused, Attribution::Stranger));
+}
+
+#[test]
+fn a_baker_host_needs_no_confirmation_from_the_chain_r53() {
+    assert!(reports_lockout(between_rights(18), Attribution::BakerHost));
+    assert!(reports_lockout(companion(), Attribution::BakerHost));
+
+    // The baker signed the previous level, so these requests are another program's.
+    assert!(!reports_lockout(between_rights(6), Attribution::BakerHost));
+}
