@@ -3,6 +3,7 @@
 //! The tests run commands on the simulated machines of a [`Site`] and compare their output with
 //! transcripts. See [`Terminal::play`] for the transcript syntax.
 
+mod authorized_keys;
 mod automation;
 mod check;
 mod connect;

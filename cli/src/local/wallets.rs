@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tezos::user_input::trim;
-use tezos::{Level, PublicKey, PublicKeyHash};
+use tezos::{Level, PublicKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
 use super::octez::{Program, Settings, Survey, client_settings, is_owned_by_root_or, owner};
@@ -159,13 +159,18 @@ impl Wallet {
         client_settings(&self.dir)
     }
 
+    /// Returns each alias in `secret_keys` with its URI, which can contain a secret key.
+    fn secret_uris(&self) -> Option<Vec<(String, Zeroizing<String>)>> {
+        let entries: Vec<Named<String>> = self.json("secret_keys")?;
+        let uris = entries
+            .into_iter()
+            .map(|entry| (entry.name, Zeroizing::new(entry.value)));
+        Some(uris.collect())
+    }
+
     /// Returns all aliases, or `None` if the wallet can't be read.
     pub(crate) fn aliases(&self) -> Option<Vec<Alias>> {
-        let secret_uris: Vec<_> = self
-            .json::<Vec<Named<String>>>("secret_keys")?
-            .into_iter()
-            .map(|entry| (entry.name, Zeroizing::new(entry.value)))
-            .collect();
+        let secret_uris = self.secret_uris()?;
         let hashes: Vec<Named<String>> = self.json("public_key_hashs")?;
 
         let mut aliases = Vec::new();
@@ -231,6 +236,15 @@ impl Wallet {
             .into_iter()
             .find(|alias| alias.key == key && alias.signing_method == SigningMethod::LocalSecret)
             .map(|alias| alias.name)
+    }
+
+    /// Returns whether the wallet really contains a key's secret, whatever its aliases claim.
+    pub(crate) fn has_unencrypted_secret(&self, key: PublicKeyHash) -> bool {
+        self.secret_uris()
+            .iter()
+            .flatten()
+            .filter_map(|(_, uri)| SecretKey::parse(uri.strip_prefix("unencrypted:")?).ok())
+            .any(|secret| secret.public_key().hash() == key)
     }
 
     /// Guesses the baker's key: the one configured for Octez's package, the alias `baker`, or the

@@ -245,6 +245,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     // The cluster already has an `auto` key, so the downgrade note is not repeated.
     let add = add
         .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
+        .play("The host that bakes with $BAKER ... for $OTHER? (yes/no): «yes»")
         .play("Only $CLIENT_KEY ($CLIENT_HASH) can request signatures.")
         .play(ENROLL);
     let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";

@@ -32,9 +32,10 @@ pub(in crate::commands) struct AddArgs {
     /// Create one on the baker host with `quorate connect --request-key`. With `none`, anyone who
     /// can reach a node can request signatures.
     ///
-    /// Defaults to the authorized keys of a local octez-signer and of the enabled keys. If there
-    /// are none, a new cluster prompts for one, and unattended runs use `none`. Nothing is
-    /// inherited from a disabled key, so the command asks you to choose instead.
+    /// Defaults to the authorized keys of the octez-signer that is being replaced and of this
+    /// baker's enabled keys. A new baker inherits those of the other bakers, after a question or a
+    /// warning. If there are none, a new cluster prompts for one, and unattended runs use `none`.
+    /// Whenever the choice is in doubt, a terminal asks, and unattended runs require this option.
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = list_item::<PublicKey>)]
     authorized_key: Vec<Option<PublicKey>>,
     /// Confirm that no other signer uses the keys, and that the other machines are yours

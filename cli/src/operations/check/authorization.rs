@@ -132,7 +132,7 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
 
     let mut steps = vec![
         "If this host replaces another baker, stop that baker first, and revoke its key with \
-         `--remove-authorized-key`.",
+         `--remove-authorized-key`. Also revoke any key that was inherited from an unrelated baker.",
     ];
     if keys.is_empty() || keys.iter().any(|key| key.authorized_keys.is_empty()) {
         steps.push(FIRST_KEY_WARNING);

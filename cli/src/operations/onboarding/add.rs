@@ -67,7 +67,7 @@ impl Add {
 
         // Ask now, because any later question would add to the baker's downtime.
         enrollment
-            .choose_authorized_keys(&self.authorized_keys)
+            .choose_authorized_keys(&self.authorized_keys, &self.sources.secret_key_files)
             .await?;
         enrollment.note_if_irreversible().await?;
         Ok(Some(enrollment))

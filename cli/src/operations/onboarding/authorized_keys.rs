@@ -8,6 +8,13 @@
 //! Octez fetches a single list of authorized keys for the whole cluster, and signs every request
 //! with the first one that it finds in its wallet. All the baking keys of one baker must therefore
 //! accept the same authorized key, and either every baker authenticates or none does.
+//!
+//! **Invariant:** nobody gains access on a silent guess, and doubt never turns authentication off.
+
+mod old_signer;
+mod other_bakers;
+
+use std::path::PathBuf;
 
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
@@ -20,7 +27,6 @@ use super::baker::Baker;
 use crate::Result;
 use crate::baker_host::client::WalletClient;
 use crate::local::machine::Machine;
-use crate::local::wallets::Wallet;
 use crate::operations::key::parse;
 use crate::operations::{connect, next_steps};
 use crate::ui::{Prompt, output, prompt};
@@ -28,20 +34,29 @@ use crate::ui::{Prompt, output, prompt};
 const UNAUTHENTICATED: &str =
     "Request authentication is off: anyone who can reach a node can request signatures.";
 
+/// What one source of authorized keys contributes.
+enum Contribution {
+    /// The list is empty if the source doesn't use authentication.
+    Keys(Vec<PublicKey>),
+    /// The source uses authentication, but the operator has to supply the key.
+    Declined,
+}
+
 /// Chooses the authorized keys for `baker.keys`, the baking keys that are about to be enrolled,
 /// when the operator hasn't named any.
 ///
-/// Except for a threshold key, the result combines two sources. The first is any local octez-signer
-/// with these baking keys, so that migrating doesn't drop their protection. The second is the
-/// enabled keys' policies, so that the baker can keep authenticating as it does now.
+/// Except for a threshold key, the result combines two sources. The first is the octez-signer that
+/// is being replaced, so that migrating doesn't drop its protection. The second is the enabled
+/// keys' policies, so that the baker can keep authenticating as it does now.
 ///
 /// `predecessor` is the policy of a baking key that is already enabled for this same baker,
-/// normally its active consensus key.
+/// normally its active consensus key. `secret_key_files` has the values of `--secret-key-file`.
 pub(super) async fn infer(
     machine: &Machine,
     reports: &KeyReports,
     baker: &Baker,
     predecessor: Option<&Policy>,
+    secret_key_files: &[PathBuf],
     prompt: Prompt,
 ) -> Result<Vec<PublicKey>> {
     // A threshold key signs only for the bakers that the nodes were told to trust. One such
@@ -50,47 +65,41 @@ pub(super) async fn infer(
         return Ok(reports.share_authorized_keys(key.hash).to_vec());
     }
 
-    // An octez-signer's base directory counts as a wallet. Ordinary wallets contribute nothing.
+    let adopted = old_signer::adopt(baker, secret_key_files, prompt)?;
+    // A predecessor says exactly who bakes for this baker, even if its list is empty.
+    let inherited = match predecessor {
+        Some(policy) => Contribution::Keys(policy.authorized_keys.clone()),
+        None => other_bakers::inherit(reports, baker, prompt)?,
+    };
+
     let mut keys = Vec::new();
-    for wallet in Wallet::discover() {
-        if belongs_to(&wallet, baker) {
-            keys.extend(read_from_wallet(&wallet)?);
+    let mut was_declined = false;
+    for contribution in [adopted, inherited] {
+        match contribution {
+            Contribution::Keys(contributed) => keys.extend(contributed),
+            Contribution::Declined => was_declined = true,
         }
     }
 
-    let enrolled: Vec<_> = reports
-        .keys
-        .iter()
-        .filter_map(|key| key.enrolled.as_ref())
-        .collect();
-    // Ask only if no old signer has supplied the answer, and only for the cluster's first baking
-    // key. After that, authentication is already on or off, and turning it on here would lock out
-    // the bakers that have no authorized key.
-    if prompt.is_attended() && keys.is_empty() && enrolled.is_empty() {
-        match offer_local_wallet(machine, prompt).await? {
-            Some(key) => keys.push(key),
-            None => keys.extend(ask(baker).await?),
-        }
-    }
-
-    // A predecessor says exactly who bakes for this baker, even if its list is empty, and the other
-    // policies could only add other bakers' authorized keys. Without one, we can't tell which
-    // authorized key this baker has, so we accept all of those that are in use.
-    if let Some(predecessor) = predecessor {
-        keys.extend_from_slice(&predecessor.authorized_keys);
-    } else {
-        for key in enrolled.iter().filter(|key| key.enabled) {
-            keys.extend_from_slice(&key.policy.authorized_keys);
-        }
-
-        // A key may have been disabled because its baker was compromised, so we can't inherit from
-        // it. But ignoring it could lock an honest baker out, or turn authentication off.
-        let retired = enrolled
-            .iter()
-            .flat_map(|key| &key.policy.authorized_keys)
-            .find(|key| !keys.contains(key));
-        if let Some(retired) = retired {
-            keys.extend(ask_instead_of_inheriting(retired, baker, prompt).await?);
+    // A key may have been disabled because its baker was compromised, so we can't inherit from
+    // it. But ignoring it could lock an honest baker out, or turn authentication off.
+    let retired = other_bakers::retired_keys(reports).find(|key| !keys.contains(key));
+    if let Some(retired) = retired.filter(|_| predecessor.is_none()) {
+        let doubt = format!(
+            "{retired} is authorized only for a disabled key, so new keys do not inherit it. Use \
+             it again only if you still trust its baker host."
+        );
+        raise_doubt(&doubt, prompt)?;
+        keys.extend(ask(baker).await?);
+    } else if keys.is_empty() {
+        // After the cluster's first baking key, we don't propose authentication on our own, because
+        // turning it on would lock out the bakers that have no authorized key.
+        let is_first_key = reports.keys.iter().all(|key| key.enrolled.is_none());
+        if was_declined || (is_first_key && prompt.is_attended()) {
+            match offer_local_wallet(machine, prompt).await? {
+                Some(key) => keys.push(key),
+                None => keys.extend(ask(baker).await?),
+            }
         }
     }
 
@@ -120,59 +129,23 @@ pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
     }
 }
 
-/// Returns whether a wallet lists one of the baking keys. An unreadable wallet doesn't count,
-/// because we search the whole machine and it may be unrelated.
-fn belongs_to(wallet: &Wallet, baker: &Baker) -> bool {
-    let hashes = baker.hashes();
-    wallet
-        .aliases()
-        .iter()
-        .flatten()
-        .any(|alias| hashes.contains(&alias.key))
-}
-
-/// Reads octez-signer's authorized keys from its base directory.
-///
-/// A missing file is normal, because only a signer that uses authentication has one. A damaged or
-/// unreadable file is an error, because skipping it could turn authentication off.
-fn read_from_wallet(wallet: &Wallet) -> Result<Vec<PublicKey>> {
-    let file = wallet.dir.join("authorized_keys");
-    if matches!(file.try_exists(), Ok(false)) {
-        return Ok(Vec::new());
-    }
-
-    // The parser's message can quote the file, which the wallet's owner could link to a secret.
-    parse::read_authorized_keys(&file).map_err(|_reason| {
-        ExitError::failed(format!(
-            "{} is damaged or unreadable, so the old signer's authorized keys are unknown. Repair \
-             the file, or pass `--authorized-key PUBLIC_KEY` (`none` turns authentication off)",
-            file.display()
-        ))
-    })
-}
-
-async fn ask_instead_of_inheriting(
-    retired: &PublicKey,
-    baker: &Baker,
-    prompt: Prompt,
-) -> Result<Option<PublicKey>> {
-    let reason = format!(
-        "{retired} is authorized only for a disabled key, so new keys do not inherit it. Use it \
-         again only if you still trust its baker host."
-    );
+/// Explains why the operator is about to be asked. A script fails instead, because `--yes` doesn't
+/// say who should have access.
+fn raise_doubt(doubt: &str, prompt: Prompt) -> Result<()> {
     if !prompt.is_attended() {
         return Err(ExitError::new(
             Exit::Config,
             format!(
                 "no key was enrolled.\n\
-                 {reason}\n\
-                 To choose who can request signatures, add --authorized-key PUBLIC_KEY."
+                 {doubt}\n\
+                 To choose who can request signatures, add --authorized-key PUBLIC_KEY. To get \
+                 that key, run `quorate connect --request-key` on the baker host."
             ),
         ));
     }
 
-    output::paragraph(&format!("\n{reason}"));
-    ask(baker).await
+    output::paragraph(&format!("\n{doubt}"));
+    Ok(())
 }
 
 /// Spares the operator a second terminal if this node is also the baker host.

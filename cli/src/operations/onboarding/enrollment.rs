@@ -5,6 +5,7 @@
 //! keys first, so that the baker's downtime begins only when the old signer has to stop.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::slice;
 use std::time::Duration;
 
@@ -138,6 +139,7 @@ impl<'a> PendingEnrollment<'a> {
     pub(super) async fn choose_authorized_keys(
         &mut self,
         given: &[Option<PublicKey>],
+        secret_key_files: &[PathBuf],
     ) -> Result<()> {
         let reports = self.machine.admin_client()?.keys().await?;
         self.authorized_keys = if given.is_empty() {
@@ -147,6 +149,7 @@ impl<'a> PendingEnrollment<'a> {
                 &reports,
                 &self.baker,
                 predecessor,
+                secret_key_files,
                 self.prompt,
             )
             .await?

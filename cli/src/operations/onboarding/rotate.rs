@@ -103,8 +103,9 @@ impl Rotate {
             let mut enrollment = PendingEnrollment::new(machine, octez_node, baker, self.prompt)
                 .await?
                 .with_new_keys(unenrolled.iter().map(|new| new.key).collect());
+            let secret_key_files = [];
             enrollment
-                .choose_authorized_keys(&self.authorized_key)
+                .choose_authorized_keys(&self.authorized_key, &secret_key_files)
                 .await?;
             enrollment.note_if_irreversible().await?;
             self.confirm(&unenrolled)?;
