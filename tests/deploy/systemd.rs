@@ -62,6 +62,16 @@ fn systemd_accepts_the_units_and_their_sandbox() {
     }
 }
 
+/// Locking a key in memory doesn't cover the copies that libraries make while they decrypt it.
+#[test]
+fn the_unit_keeps_the_node_out_of_swap_r32() {
+    let (_, service) = include_str!("../../deploy/quorate.service")
+        .split_once("[Service]")
+        .unwrap();
+    let mut settings = service.lines().take_while(|line| !line.starts_with('['));
+    assert!(settings.any(|line| line == "MemorySwapMax=0"));
+}
+
 /// A node that sends its `sd_notify` messages to a socket owned by the test.
 struct NotifyingNode {
     _dir: TempDir,
