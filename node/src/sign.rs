@@ -42,9 +42,10 @@ use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
 use rules::policy::{self, AllowedConsensus, AllowedNonConsensus, PolicyDecision};
 use rules::state::{EnrolledKey, State};
+use status::Reason;
 use tezos::message::SignableMessage;
 use tezos::{Curve, PublicKeyHash};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use self::chain_head::ChainHead;
@@ -52,7 +53,6 @@ use self::context::RequestContext;
 use self::forward::Forwarder;
 use self::origin::Origin;
 use self::recorder::Recorder;
-use self::sender::SenderCheck;
 use self::signers::Signers;
 use self::threshold::{ThresholdRequest, ThresholdSigner};
 use crate::admission::Admission;
@@ -73,9 +73,11 @@ pub struct SignPath {
     signers: Signers,
     threshold: ThresholdSigner,
     admission: Admission<PublicKeyHash>,
+    /// Requests that were never admitted share this one slot while their senders are checked, so
+    /// that a flood of them can't delay the others.
+    unadmitted_slot: Arc<Mutex<()>>,
     forwarder: Forwarder,
     recorder: Recorder,
-    sender_check: SenderCheck,
     metrics: Arc<Metrics>,
     head: ChainHead,
 }
@@ -98,7 +100,7 @@ impl SignPath {
         let path = Arc::new(Self {
             forwarder: Forwarder::new(cluster.clone(), times.leader_wait),
             recorder: Recorder::new(replica.clone()),
-            sender_check: SenderCheck::new(replica.clone()),
+            unadmitted_slot: Arc::default(),
             signers: Signers::new(&cluster, &replica, &keyring),
             threshold: ThresholdSigner::new(&cluster, &replica, &keyring, times.sign_timeout),
             cluster,
@@ -156,11 +158,9 @@ impl SignPath {
         request: &SignerRequest,
         reason: String,
     ) {
-        let mut context = RequestContext::new(request, Origin::Client(client), Instant::now());
+        let context = RequestContext::new(request, Origin::Client(client), Instant::now());
         let refusal = context.refuse(Refusal::Malformed { reason });
-        let reply = self.finish(&mut context, refusal);
-        decision_log::write(&context, &reply, self.replica.node_id());
-        self.record_for_status(&context, &reply).await;
+        self.finish_unadmitted(context, refusal).await;
     }
 
     /// Admits and starts a request, and waits up to `timeout` for its reply.
@@ -176,11 +176,10 @@ impl SignPath {
         let admitted = match self.admission.admit(request.key()) {
             Ok(admitted) => admitted,
             Err(error) => {
-                let mut context = RequestContext::new(&request, origin, deadline);
-                let reply = self.finish(&mut context, Failed::Overloaded(error).into());
-                decision_log::write(&context, &reply, self.replica.node_id());
-                self.record_for_status(&context, &reply).await;
-                return reply;
+                let context = RequestContext::new(&request, origin, deadline);
+                return self
+                    .finish_unadmitted(context, Failed::Overloaded(error).into())
+                    .await;
             }
         };
 
@@ -196,10 +195,10 @@ impl SignPath {
                 // A request is forwarded at most one hop (R21).
                 Origin::Node(_) => path.decide_and_finish(&mut context).await,
             };
-            path.record_for_status(&context, &reply).await;
 
-            // Free the slot first, because the baker may send its next request immediately.
-            drop(admitted);
+            // This also frees the slot, which must precede the reply because the baker may send its
+            // next request immediately.
+            path.record_for_status(&context, &reply, admitted).await;
             reply_sender.send(reply.clone()).ok();
 
             // Yield so that the connection task can send the reply before we spend time logging.
@@ -560,16 +559,36 @@ impl SignPath {
         reply
     }
 
+    /// Like [`Self::finish`], but also does what a request's own task would have done afterward.
+    async fn finish_unadmitted(&self, mut context: RequestContext<'_>, reply: Reply) -> Reply {
+        let reply = self.finish(&mut context, reply);
+        decision_log::write(&context, &reply, self.replica.node_id());
+
+        let slot = Arc::clone(&self.unadmitted_slot).lock_owned().await;
+        self.record_for_status(&context, &reply, slot).await;
+        reply
+    }
+
     /// Records what a client experienced, which is left to the node that it contacted.
-    async fn record_for_status(&self, context: &RequestContext<'_>, reply: &Reply) {
+    async fn record_for_status(
+        &self,
+        context: &RequestContext<'_>,
+        reply: &Reply,
+        slot: impl Send + 'static,
+    ) {
         let Origin::Client(client) = context.origin else {
             return;
         };
         if matches!(reply, Reply::Signed { .. } | Reply::Proven { .. }) {
             return statistics::record_signature(context, client, &self.metrics);
         }
+        // These refusals are routine with redundant bakers, and shouldn't show up as problems.
+        if reply.reason() == Some(Reason::OtherBaker.name()) {
+            return;
+        }
 
-        let authentication = self.sender_check.authenticate(context.request, reply).await;
+        let authentication =
+            sender::authenticate(&self.replica, context.request, reply, slot).await;
         let state = self.replica.state();
         let enrolled = state.keys.get(&context.request.key());
         statistics::record_rejection(

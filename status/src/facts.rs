@@ -257,7 +257,7 @@ impl Facts {
     /// **Invariant:** a stranger's request never chooses the status or its advice.
     pub(crate) fn rejections(&self) -> impl Iterator<Item = &RejectionStats> {
         self.rejections_from_anyone()
-            .filter(|requests| requests.attribution == Attribution::Client)
+            .filter(|requests| requests.attribution == Attribution::Accepted)
     }
 
     pub(crate) fn rejections_for(

@@ -150,9 +150,9 @@ pub struct RejectionStats {
 pub enum Attribution {
     /// A client that the policy accepts: an authorized key, or anyone if authentication is off.
     #[default]
-    Client,
+    Accepted,
     /// An unauthenticated sender at an address that has received consensus signatures.
-    BakerHost,
+    UnverifiedBakerHost,
     /// Any other unauthenticated sender, and whoever posts a body that contains no message.
     #[serde(other)]
     Stranger,
@@ -180,6 +180,18 @@ impl NodeDiagnostics {
         self.faults
             .iter()
             .any(|fault| matches!(fault, Fault::DamagedData { .. }))
+    }
+}
+
+impl RejectionStats {
+    /// Returns whether these could be the requests of a baker that can't authenticate. The policy
+    /// checks a message before its authentication, so junk is refused for other reasons.
+    pub const fn may_be_lockout(&self) -> bool {
+        self.kind.is_some()
+            && matches!(
+                self.last.reason,
+                Reason::NotAuthenticated | Reason::BadAuthentication
+            )
     }
 }
 

@@ -77,7 +77,10 @@ async fn the_documented_multisig_key_proves_possession_of_another_key() {
     let account = SecretKey::generate(Curve::Bls12_381).unwrap();
 
     let page = include_str!("../../docs/operate/signing-policies.md");
-    let commands = confirmed(block_after(page, "## BLS multisig accounts"))
+    let steps =
+        ["## BLS multisig accounts", "sends none for a proof"].map(|text| block_after(page, text));
+    let commands = confirmed(&steps.concat())
+        .replace("edpk...", &world.key(Curve::Ed25519).to_string())
         .replace("KEY", &key.hash().to_string())
         .replace("mainnet", &CHAIN.to_string());
     for command in commands.trim().lines() {

@@ -11,7 +11,7 @@ use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use crate::support::raw;
 use crate::support::requests::{
-    authorize, drain, edit_policy, failing_noop, request, signing_path, staking,
+    TEZ, authorize, drain, edit_policy, failing_noop, request, signing_path, staking,
 };
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, quoted};
 
@@ -168,6 +168,52 @@ async fn an_authenticated_baker_keeps_its_alarms_r53() {
     cluster
         .expect_problem("unknown_message", Severity::Now)
         .await;
+}
+
+#[tokio::test]
+async fn a_proxy_that_breaks_the_bakers_headers_raises_an_alarm_r53() {
+    let cluster = Guarded::start(Curve::Ed25519).await;
+    let vote = cluster.vote(5, 0);
+    let path = signing_path(&cluster.key, &vote, Some(&cluster.baker));
+    let intact = String::from_utf8(raw::post(&path, &quoted(&vote))).unwrap();
+    let broken = intact.replace("application/json", "text/plain");
+
+    for _ in 0..3 {
+        assert_eq!(
+            raw::exchange(cluster.port(), broken.as_bytes())
+                .await
+                .status,
+            415
+        );
+    }
+    cluster
+        .expect_problem("unknown_message", Severity::Now)
+        .await;
+}
+
+#[tokio::test]
+async fn a_high_fee_and_an_origination_count_as_attempts_to_spend_r53() {
+    let cluster = Guarded::start(Curve::Ed25519).await;
+    let origination = [&[0x03; 33][..], &[109]].concat();
+
+    for (allowed, message) in [
+        ("stake", staking(&cluster.key, &[2 * TEZ])),
+        ("none", origination),
+    ] {
+        // The second edit also clears the first warning.
+        edit_policy(
+            &cluster.world,
+            &cluster.key,
+            &format!("--operation {allowed}"),
+        )
+        .await;
+        assert_no_problem_about_requests(&cluster.status().await);
+
+        cluster.send_as_baker(&message).await;
+        cluster
+            .expect_problem("spending_refused", Severity::Later)
+            .await;
+    }
 }
 
 #[tokio::test]

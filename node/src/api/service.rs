@@ -60,24 +60,13 @@ impl SignerService {
     }
 
     async fn try_respond(&self, request: Request<Body>) -> Result<HttpResponse, RequestError> {
-        let client = ClientAddress::from_request(&request);
-        let route = match self.find_route(&request) {
+        let route = match self.check_head(&request) {
             Ok(route) => route,
             Err(error) => {
                 body::discard(request, &self.config.limits);
                 return Err(error);
             }
         };
-
-        let is_post = request.method() == Method::POST;
-        if let Err(error) = check_headers(&request) {
-            body::discard(request, &self.config.limits);
-            if is_post && let Route::Key(key) = route {
-                self.record_rejection(client, key, Vec::new(), None, &error)
-                    .await;
-            }
-            return Err(error);
-        }
 
         match route {
             Route::AuthorizedKeys => Ok(self.authorized_keys()),
@@ -86,11 +75,12 @@ impl SignerService {
                 text: "List known keys request not allowed.",
                 setting: "allow_list_known_keys",
             }),
-            Route::Key(key) if is_post => self.sign(key, request, client).await,
+            Route::Key(key) if request.method() == Method::POST => self.sign(key, request).await,
             Route::Key(key) => Ok(self.public_key(key)),
             Route::ProvePossession(key) if self.config.allow_to_prove_possession => {
                 let query = parse_query(&request, Query::PROVE)?;
-                self.prove(key, query, client).await
+                self.prove(key, query, ClientAddress::from_request(&request))
+                    .await
             }
             Route::ProvePossession(_) => Err(RequestError::Disabled {
                 text: "Request to prove possession is not allowed.",
@@ -99,9 +89,9 @@ impl SignerService {
         }
     }
 
-    /// Validates the method and path. These and the later checks run in the same order as
+    /// Validates the method, path and headers. These and the later checks run in the same order as
     /// octez-signer's, so that a request with several problems gets the same error from both.
-    fn find_route(&self, request: &Request<Body>) -> Result<Route, RequestError> {
+    fn check_head(&self, request: &Request<Body>) -> Result<Route, RequestError> {
         if request.method() == Method::HEAD {
             return Err(RequestError::Head);
         }
@@ -112,6 +102,11 @@ impl SignerService {
         if !allowed.split(", ").any(|allowed| allowed == method) {
             return Err(RequestError::Method { allowed });
         }
+
+        // The only POST is a signing request, which checks its own headers to record the refusal.
+        if request.method() != Method::POST {
+            check_headers(request)?;
+        }
         Ok(route)
     }
 
@@ -119,11 +114,12 @@ impl SignerService {
         &self,
         key: PublicKeyHash,
         request: Request<Body>,
-        client: ClientAddress,
     ) -> Result<HttpResponse, RequestError> {
+        let client = ClientAddress::from_request(&request);
         let uri = request.uri().clone();
-        let query = parse_query(&request, Query::SIGN);
-        // Read the message even after a bad query, so that the status can say what wasn't signed.
+        let query = check_headers(&request).and_then(|()| parse_query(&request, Query::SIGN));
+        // Read the message even after an error, so that the status can say what wasn't signed, and
+        // whether the baker sent it.
         let message = self.read_message(request).await;
         if let Err(error) = query.as_ref().and(message.as_ref()) {
             let bytes = message.clone().unwrap_or_default();

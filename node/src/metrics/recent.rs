@@ -121,7 +121,7 @@ impl RecentActivity {
             key: Some(key),
             kind,
             reason: Reason::AboveHead,
-            attribution: Attribution::Client,
+            attribution: Attribution::Accepted,
             is_spending_attempt: false,
         };
         let streaks = self
@@ -207,11 +207,12 @@ impl RecentActivity {
             .filter(|rejection| rejection.at.elapsed() < DAY)
             .collect();
 
-        // Strangers get only the places that are left, or they could push a conflict off the list.
+        // Junk gets only the places that are left, or it could hide a conflict or a lockout.
         rejections.sort_by_key(|rejection| {
             (
                 !rejection.can_be_a_problem(),
                 rejection.stats.attribution,
+                !rejection.stats.may_be_lockout(),
                 Reverse(rejection.at),
             )
         });
@@ -253,7 +254,7 @@ mod tests {
             kind: None,
             in_a_row: 1,
             levels: [].into(),
-            attribution: Attribution::Client,
+            attribution: Attribution::Accepted,
             is_spending_attempt,
         }
     }

@@ -6,8 +6,6 @@
 //!
 //! **Invariant:** the result affects only what is reported, never a reply or a signature.
 
-use std::sync::Arc;
-
 use raft_store::replica::Replica;
 use raft_store::runtime;
 use rules::command::Refusal;
@@ -15,7 +13,6 @@ use rules::policy::{Requester, find_authenticating_key};
 use rules::state::State;
 use tezos::authentication::{authentication_message, possession_authentication_message};
 use tezos::{PublicKey, PublicKeyHash};
-use tokio::sync::Mutex;
 
 use crate::request::SignerRequest;
 use crate::request::reply::Reply;
@@ -29,66 +26,52 @@ pub(super) enum Authentication {
     MissingOrInvalid,
 }
 
-#[derive(Debug)]
-pub(super) struct SenderCheck {
-    replica: Replica,
-    /// Lets one verification run at a time. Requests that were never admitted are checked too, so a
-    /// flood of them could otherwise fill the queue that signing uses.
-    turn: Arc<Mutex<()>>,
-}
-
-impl SenderCheck {
-    pub(super) fn new(replica: Replica) -> Self {
-        Self {
-            replica,
-            turn: Arc::default(),
-        }
+/// Checks the authentication of a request that received `reply` instead of a signature.
+///
+/// The verification shares a queue with signing, and runs even if the caller stops waiting. It
+/// therefore keeps `slot`, the caller's share of some limit on such work, until it has finished.
+pub(super) async fn authenticate(
+    replica: &Replica,
+    request: &SignerRequest,
+    reply: &Reply,
+    slot: impl Send + 'static,
+) -> Authentication {
+    if let Some(authentication) = implied_by(reply) {
+        return authentication;
     }
 
-    pub(super) async fn authenticate(
-        &self,
-        request: &SignerRequest,
-        reply: &Reply,
-    ) -> Authentication {
-        if let Some(authentication) = implied_by(reply) {
-            return authentication;
-        }
-
-        let key = request.key();
-        let (signed, signature) = match request {
-            SignerRequest::Sign(sign) => (
-                authentication_message(&key, &sign.bytes),
-                &sign.authentication,
+    let key = request.key();
+    let (signed, signature) = match request {
+        SignerRequest::Sign(sign) => (
+            authentication_message(&key, &sign.bytes),
+            &sign.authentication,
+        ),
+        SignerRequest::Prove(prove) => match &prove.requester {
+            Requester::Client { authentication } => (
+                possession_authentication_message(&key, prove.bls_pk.as_ref()),
+                authentication,
             ),
-            SignerRequest::Prove(prove) => match &prove.requester {
-                Requester::Client { authentication } => (
-                    possession_authentication_message(&key, prove.bls_pk.as_ref()),
-                    authentication,
-                ),
-                Requester::Operator => return Authentication::NotRequired,
-            },
-            SignerRequest::Stop(_) => return Authentication::NotRequired,
-        };
+            Requester::Operator => return Authentication::NotRequired,
+        },
+        SignerRequest::Stop(_) => return Authentication::NotRequired,
+    };
 
-        let authorized_keys = authorized_keys_for(&self.replica.state(), key);
-        if authorized_keys.is_empty() {
-            return Authentication::NotRequired;
-        }
-        let Some(signature) = signature.clone() else {
-            return Authentication::MissingOrInvalid;
-        };
-
-        // The work owns the turn, because it runs even if the client disconnects.
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        runtime::compute(move || {
-            let _turn = turn;
-            match find_authenticating_key(&authorized_keys, &signed, &signature) {
-                Some(_) => Authentication::Valid,
-                None => Authentication::MissingOrInvalid,
-            }
-        })
-        .await
+    let authorized_keys = authorized_keys_for(&replica.state(), key);
+    if authorized_keys.is_empty() {
+        return Authentication::NotRequired;
     }
+    let Some(signature) = signature.clone() else {
+        return Authentication::MissingOrInvalid;
+    };
+
+    runtime::compute(move || {
+        let _slot = slot;
+        match find_authenticating_key(&authorized_keys, &signed, &signature) {
+            Some(_) => Authentication::Valid,
+            None => Authentication::MissingOrInvalid,
+        }
+    })
+    .await
 }
 
 /// Returns the leader's verdict, which is more reliable than our copy of the policy. Above all, a

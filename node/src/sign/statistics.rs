@@ -4,7 +4,7 @@
 use rules::cost::Permission;
 use rules::state::EnrolledKey;
 use status::{Attribution, Reason, RejectedRequest, RejectionStats};
-use tezos::message::SignableMessage;
+use tezos::message::{DecodeError, SignableMessage};
 use tezos::{Kind, Level};
 
 use super::context::RequestContext;
@@ -68,14 +68,9 @@ pub(super) fn record_rejection(
     };
     let reason = error.reason;
 
-    // These refusals are routine with redundant bakers, and shouldn't show up as problems.
-    if reason == Reason::OtherBaker {
-        return;
-    }
-
     let request = context.request;
     let attribution = attribute(request, client, authentication, metrics);
-    if attribution == Attribution::Client {
+    if attribution == Attribution::Accepted {
         report_to_drill(context, Some(&error.text), metrics);
     }
 
@@ -101,8 +96,7 @@ pub(super) fn record_rejection(
 
     let is_spending_attempt = authentication == Authentication::Valid
         && enrolled.is_some()
-        && !reason.is_failure()
-        && can_spend(request);
+        && has_prevented_spending(request, reason);
     let rejection = RejectionStats {
         last: RejectedRequest {
             reason,
@@ -154,28 +148,34 @@ fn attribute(
         return Attribution::Stranger;
     }
     if authentication != Authentication::MissingOrInvalid {
-        return Attribution::Client;
+        return Attribution::Accepted;
     }
 
     match client.host() {
-        Some(host) if metrics.recent.lock().is_baker_host(host) => Attribution::BakerHost,
+        Some(host) if metrics.recent.lock().is_baker_host(host) => Attribution::UnverifiedBakerHost,
         Some(_) | None => Attribution::Stranger,
     }
 }
 
-/// Returns whether signing a request could have cost the baker any of its tez.
-fn can_spend(request: &SignerRequest) -> bool {
-    let is_costly = |permission: Permission| permission.risk().cost.can_spend();
+/// Returns whether a request was forbidden, and could have cost the baker any of its tez.
+fn has_prevented_spending(request: &SignerRequest, reason: Reason) -> bool {
+    let is_forbidden = matches!(
+        reason,
+        Reason::OperationNotAllowed | Reason::FeeTooHigh | Reason::ForeignProof
+    );
+    let can_spend = |permission: Permission| permission.risk().cost.can_spend();
     if let SignerRequest::Prove(prove) = request {
-        return is_costly(prove.permission());
+        return is_forbidden && can_spend(prove.permission());
     }
 
     match SignableMessage::decode(request.key().curve(), request.bytes().to_vec()) {
-        Ok(SignableMessage::Operation(operation)) => operation
+        Ok(SignableMessage::Operation(operation)) if is_forbidden => operation
             .contents()
             .iter()
-            .any(|content| is_costly(Permission::Operation(content.name()))),
-        Ok(SignableMessage::Consensus(_)) | Err(_) => false,
+            .any(|content| can_spend(Permission::Operation(content.name()))),
+        // No policy can allow these, and most of them can spend, as an origination does.
+        Err(DecodeError::OperationRefused { .. }) => true,
+        Ok(_) | Err(_) => false,
     }
 }
 
@@ -195,5 +195,41 @@ fn decode_kind_and_level(request: &SignerRequest) -> Option<(Kind, Level)> {
             Some((message.kind(), message.level_round().level))
         }
         Ok(SignableMessage::Operation(_)) | Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use tezos::{Curve, SecretKey};
+
+    use super::*;
+    use crate::sign::tests::{attestation, sign_request};
+
+    #[test]
+    fn a_stranger_cannot_claim_the_address_of_a_baker_host_r53() {
+        let key = SecretKey::generate(Curve::Ed25519).unwrap();
+        let request = sign_request(key.public_key(), attestation(10, 1));
+        let metrics = Metrics::default();
+        let baker_host = "10.0.0.10".parse().unwrap();
+        metrics
+            .recent
+            .lock()
+            .record_delivery(baker_host, request.key());
+
+        for (connection, expected) in [
+            ("10.0.0.10:5000", Attribution::UnverifiedBakerHost),
+            ("10.0.0.66:5000", Attribution::Stranger),
+        ] {
+            let http = hyper::Request::builder()
+                .header("X-Forwarded-For", "10.0.0.10")
+                .extension(connection.parse::<SocketAddr>().unwrap());
+            let client = ClientAddress::from_request(&http.body(()).unwrap());
+
+            let attribution =
+                attribute(&request, client, Authentication::MissingOrInvalid, &metrics);
+            assert_eq!(attribution, expected);
+        }
     }
 }

@@ -276,7 +276,7 @@ fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
         .flat_map(|node| &node.facts.diagnostics.rejections)
         .any(|requests| {
             requests.requested_key == key.hash
-                && requests.attribution == Attribution::Client
+                && requests.attribution == Attribution::Accepted
                 && requests.generation != Some(key.generation)
                 && requests.last.age_s < THREE_LEVELS_S
         });

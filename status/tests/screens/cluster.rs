@@ -240,7 +240,7 @@ pub(crate) fn refuse<'a>(
         kind: Some(Kind::Attestation),
         in_a_row: count.into(),
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
-        attribution: Attribution::Client,
+        attribution: Attribution::Accepted,
         is_spending_attempt: false,
     });
     rejections.last_mut().unwrap()

@@ -49,6 +49,7 @@ fn companion() -> Facts {
     facts
 }
 
+/// Junk is anything that would be refused even with authentication. The other tests cover the rest.
 #[test]
 fn unauthenticated_junk_changes_nothing_in_any_situation_r53() {
     for (name, _) in SITUATIONS {
@@ -61,19 +62,29 @@ fn unauthenticated_junk_changes_nothing_in_any_situation_r53() {
             .filter(|reason| !AUTHENTICATION.contains(reason))
         {
             add_burst(&mut with_junk, *reason, Attribution::Stranger);
-            add_burst(&mut with_junk, *reason, Attribution::BakerHost);
+            add_burst(&mut with_junk, *reason, Attribution::UnverifiedBakerHost);
         }
         assert_eq!(overview(with_junk), overview(facts(name)), "{name}");
     }
 }
 
 #[test]
-fn a_stranger_who_imitates_a_baker_changes_nothing_while_no_signature_is_due_r53() {
+fn a_stranger_who_imitates_a_baker_changes_nothing_unless_the_chain_shows_misses_r53() {
+    let mut without_chain = between_rights(120);
+    the_key(&mut without_chain).missed_attestations = None;
+    the_key(&mut without_chain).miss_check_age_s = None;
+
     let mut retired = between_rights(7200);
     the_key(&mut retired).enabled = false;
     retired.enrolled.insert(hash(1), key(1));
 
-    for quiet in [between_rights(5), between_rights(300), companion(), retired] {
+    for quiet in [
+        between_rights(5),
+        between_rights(300),
+        without_chain,
+        companion(),
+        retired,
+    ] {
         let mut with_requests = quiet.clone();
         for reason in AUTHENTICATION {
             add_burst(&mut with_requests, reason, Attribution::Stranger);
@@ -95,9 +106,18 @@ fn failed_authentication_is_an_outage_if_the_key_has_stopped_or_never_signed_r53
 
 #[test]
 fn a_baker_host_needs_no_confirmation_from_the_chain_r53() {
-    assert!(reports_lockout(between_rights(18), Attribution::BakerHost));
-    assert!(reports_lockout(companion(), Attribution::BakerHost));
+    assert!(reports_lockout(
+        between_rights(18),
+        Attribution::UnverifiedBakerHost
+    ));
+    assert!(reports_lockout(
+        companion(),
+        Attribution::UnverifiedBakerHost
+    ));
 
     // The baker signed the previous level, so these requests are another program's.
-    assert!(!reports_lockout(between_rights(6), Attribution::BakerHost));
+    assert!(!reports_lockout(
+        between_rights(6),
+        Attribution::UnverifiedBakerHost
+    ));
 }

@@ -78,7 +78,10 @@ fn the_signer_that_holds_the_secret_key_supplies_the_authorized_keys_r54() {
     for (dir, source) in [(".tezos-signer", "key"), ("mounted", "mounted")] {
         let site = Site::new();
         write_signer(&site, dir, Some("unencrypted:$SECRET"), "$CLIENT_KEY");
-        write_signer(&site, ".octez-signer", None, GUEST);
+        // A wallet that the operator names takes precedence over any other.
+        if source == dir {
+            write_signer(&site, ".octez-signer", None, GUEST);
+        }
 
         let setup = format!("{SETUP} --secret-key-file {source} --yes 2>&1");
         let output = site.script(1, &setup).unwrap();
@@ -91,12 +94,27 @@ fn the_signer_that_holds_the_secret_key_supplies_the_authorized_keys_r54() {
 }
 
 #[test]
+fn a_forgotten_copy_of_the_wallet_does_not_override_the_real_signer_r54() {
+    let site = Site::new();
+    write_signer(&site, ".octez-signer", Some("unencrypted:$SECRET"), GUEST);
+    write_signer(
+        &site,
+        ".tezos-signer",
+        Some("encrypted:edesk1"),
+        "$CLIENT_KEY",
+    );
+
+    let setup = format!("{SETUP} --secret-key-file key --yes");
+    site.fails_with(1, &setup, "add --authorized-key");
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_file_that_another_user_could_have_written_is_not_adopted_r54() {
     test_kit::require("root", rustix::process::geteuid().is_root());
     let site = Site::new();
 
-    for change in ["chown 1500", "chmod 666"] {
+    for change in ["chown 1500", "chmod 660", "chmod 606"] {
         write_signer(&site, "shared", Some("unencrypted:$SECRET"), GUEST);
         site.sh(1, &format!("{change} shared/authorized_keys"))
             .unwrap();

@@ -339,7 +339,7 @@ async fn requests_that_cannot_be_parsed_are_reported_as_refusals() {
         (raw::post(&path, "{}"), "unread", "the request body"),
         (
             valid.replace("application/json", "text/plain").into_bytes(),
-            "unread",
+            "attestation",
             "is not JSON",
         ),
     ] {

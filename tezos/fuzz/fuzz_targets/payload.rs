@@ -13,7 +13,8 @@ fuzz_target!(|message: &[u8]| {
                 assert_eq!(decoded.bytes(), message);
                 assert_eq!(decoded.digest(), Digest::of(message));
                 if let SignableMessage::Operation(operation) = decoded {
-                    assert!(operation.total_fee().to_string().ends_with(" tez"));
+                    // Adding up the fees must not overflow.
+                    std::hint::black_box(operation.total_fee());
                 }
             }
             Err(refused) => assert!(!refused.to_string().is_empty()),

@@ -4,7 +4,6 @@
 //! encrypted form or on a device, and even has a process named `octez-signer`. We therefore believe
 //! only a wallet that the operator has named, or one that demonstrably contains the secret key.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
@@ -16,16 +15,17 @@ use tezos::PublicKey;
 use super::{Contribution, raise_doubt};
 use crate::Result;
 use crate::local::octez::{is_owned_by_root_or, owner};
-use crate::local::wallets::{Wallet, real_path};
+use crate::local::wallets::Wallet;
 use crate::operations::key::parse;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::secrets::secret_keys_path;
 use crate::ui::{Prompt, output};
 
-const WRITABLE_BY_OTHERS: u32 = 0o002;
+const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// An `authorized_keys` file that lists at least one key.
 struct Candidate {
+    wallet: Wallet,
     file: PathBuf,
     keys: Vec<PublicKey>,
 }
@@ -35,42 +35,36 @@ pub(super) fn adopt(
     secret_key_files: &[PathBuf],
     prompt: Prompt,
 ) -> Result<Contribution> {
-    let named: BTreeSet<_> = secret_key_files
-        .iter()
-        .filter_map(|path| wallet_at(path))
-        .collect();
-    let mut wallets: BTreeSet<_> = Wallet::discover()
-        .iter()
-        .filter(|wallet| lists_baking_key(wallet, baker))
-        .map(|wallet| Wallet::new(real_path(&wallet.dir)))
-        .collect();
-    wallets.extend(named.iter().cloned());
-
-    // Once the operator has named a wallet, another one with the secret may be a forgotten copy.
-    let is_being_replaced = |wallet: &Wallet| {
-        if named.is_empty() {
-            baker
-                .keys
-                .iter()
-                .any(|key| wallet.has_unencrypted_secret(key.hash))
-        } else {
-            named.contains(wallet)
-        }
-    };
-    let credible = wallets
-        .iter()
-        .filter(|wallet| is_being_replaced(wallet) && is_written_by_key_owner(wallet));
-
-    match read_candidates(credible)?.as_slice() {
-        [first, others @ ..] if others.iter().all(|other| other.keys == first.keys) => {
-            let file = first.file.display();
-            output::paragraph(&format!(
-                "Using the old signer's authorized keys from {file}."
-            ));
-            Ok(Contribution::Keys(first.keys.clone()))
-        }
-        _ => ask_which(read_candidates(&wallets)?, prompt),
+    let mut candidates =
+        read_candidates(secret_key_files.iter().filter_map(|path| wallet_at(path)))?;
+    let are_named = !candidates.is_empty();
+    if !are_named {
+        let wallets = Wallet::discover().into_iter();
+        candidates = read_candidates(wallets.filter(|wallet| lists_baking_key(wallet, baker)))?;
     }
+
+    let has_secret = |wallet: &Wallet| {
+        baker
+            .keys
+            .iter()
+            .any(|key| wallet.has_unencrypted_secret(key.hash))
+    };
+    let credible = candidates
+        .iter()
+        .filter(|candidate| are_named || has_secret(&candidate.wallet))
+        .find(|candidate| is_written_by_key_owner(candidate));
+
+    // If the files disagree, even a wallet with the secret key may be just a forgotten copy.
+    if let Some(Candidate { file, keys, .. }) = credible
+        && candidates.iter().all(|other| other.keys == *keys)
+    {
+        let file = file.display();
+        output::paragraph(&format!(
+            "Using the old signer's authorized keys from {file}."
+        ));
+        return Ok(Contribution::Keys(keys.clone()));
+    }
+    ask_which(candidates, prompt)
 }
 
 fn ask_which(candidates: Vec<Candidate>, prompt: Prompt) -> Result<Contribution> {
@@ -78,7 +72,7 @@ fn ask_which(candidates: Vec<Candidate>, prompt: Prompt) -> Result<Contribution>
         return Ok(Contribution::Keys(Vec::new()));
     }
 
-    for Candidate { file, keys } in candidates {
+    for Candidate { file, keys, .. } in candidates {
         let doubt = format!(
             "{} authorizes {}, but Quorate cannot confirm that this file belongs to the signer \
              that you are replacing. Any user of this machine can create such a file.",
@@ -99,7 +93,7 @@ fn wallet_at(path: &Path) -> Option<Wallet> {
     if !file.ends_with("secret_keys") {
         return None;
     }
-    Some(Wallet::new(real_path(file.parent()?)))
+    Some(Wallet::new(file.parent()?.to_owned()))
 }
 
 /// An unreadable wallet doesn't count, because we search the whole machine and it may be unrelated.
@@ -114,15 +108,15 @@ fn lists_baking_key(wallet: &Wallet, baker: &Baker) -> bool {
 
 /// Rules out a file that someone else has put beside the secret keys, for example in `/tmp`, and a
 /// wallet that merely links to another user's secret keys.
-fn is_written_by_key_owner(wallet: &Wallet) -> bool {
-    let file = wallet.dir.join("authorized_keys");
-    owner(&wallet.dir.join("secret_keys")).is_some_and(|user| is_owned_by_root_or(user, &file))
-        && fs::metadata(&file).is_ok_and(|metadata| metadata.mode() & WRITABLE_BY_OTHERS == 0)
+fn is_written_by_key_owner(candidate: &Candidate) -> bool {
+    let Candidate { wallet, file, .. } = candidate;
+    owner(&wallet.dir.join("secret_keys")).is_some_and(|user| is_owned_by_root_or(user, file))
+        && fs::metadata(file).is_ok_and(|metadata| metadata.mode() & WRITABLE_BY_OTHERS == 0)
 }
 
 /// A missing file is normal, because only a signer that uses authentication has one. A damaged or
 /// unreadable file is an error, because skipping it could turn authentication off.
-fn read_candidates<'a>(wallets: impl IntoIterator<Item = &'a Wallet>) -> Result<Vec<Candidate>> {
+fn read_candidates(wallets: impl Iterator<Item = Wallet>) -> Result<Vec<Candidate>> {
     let mut candidates = Vec::new();
     for wallet in wallets {
         let file = wallet.dir.join("authorized_keys");
@@ -140,7 +134,7 @@ fn read_candidates<'a>(wallets: impl IntoIterator<Item = &'a Wallet>) -> Result<
             ))
         })?;
         if !keys.is_empty() {
-            candidates.push(Candidate { file, keys });
+            candidates.push(Candidate { wallet, file, keys });
         }
     }
     Ok(candidates)
