@@ -6,6 +6,8 @@
 
 use std::cmp::Reverse;
 
+use serde::{Deserialize, Serialize};
+use tezos::message::{Content, Operation};
 use tezos::{Kind, Mutez, OperationName};
 
 /// The most that one message can pay in fees, unless the policy allows transfers anyway. This is
@@ -15,8 +17,10 @@ use tezos::{Kind, Mutez, OperationName};
 /// operation. An uncapped fee is therefore a transfer to any attacker who can bake a block.
 pub const FEE_CAP: Mutez = Mutez::ONE_TEZ;
 
-/// The worst kind of loss that a permission allows, from least to most serious.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+/// The worst kind of loss that a permission allows, from least to most serious. Nodes exchange
+/// these in status messages, so the variants can't change.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Cost {
     /// No money is at risk.
     Nothing,
@@ -142,6 +146,17 @@ const fn operation_risk(name: OperationName) -> (Cost, &'static str) {
              that gets its future stake slashed",
         ),
     }
+}
+
+/// Returns the operations that a message needs permission for. Fees above [`FEE_CAP`] count as a
+/// transaction.
+pub fn required_operations(operation: &Operation) -> impl Iterator<Item = OperationName> {
+    let transfer = (operation.total_fee() > FEE_CAP).then_some(OperationName::Transaction);
+    operation
+        .contents()
+        .iter()
+        .map(Content::name)
+        .chain(transfer)
 }
 
 /// Returns the operation that can cost the most, or the first of several that cost the same.

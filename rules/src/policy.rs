@@ -20,7 +20,7 @@ use tezos::{
 
 use crate::ClusterId;
 use crate::command::{Advance, PermitSubject, Refusal};
-use crate::cost::{FEE_CAP, Permission, costliest};
+use crate::cost::{FEE_CAP, Permission, costliest, required_operations};
 use crate::fencing::FencingOrder;
 use crate::mutant::{self, Mutant};
 use crate::state::{Chains, EnrolledKey, KeyRole, State};
@@ -206,7 +206,8 @@ fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Ref
     match &request.message {
         SignableMessage::Consensus(consensus) => check_consensus(key, consensus)?,
         SignableMessage::Operation(operation) => {
-            check_subject(key, &permit_subject(operation, None))?
+            let names = operation.contents().iter().map(Content::name);
+            check_subject(key, &permit_subject(operation, names))?;
         }
     }
 
@@ -318,12 +319,17 @@ fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refus
     }
 }
 
-/// Lists what a message needs permission for: its own operations, and any that it `implies`.
-fn permit_subject(operation: &Operation, implies: Option<OperationName>) -> PermitSubject {
-    let contents = operation.contents();
+fn permit_subject(
+    operation: &Operation,
+    names: impl Iterator<Item = OperationName>,
+) -> PermitSubject {
     PermitSubject::Operation {
-        names: contents.iter().map(Content::name).chain(implies).collect(),
-        ballots: contents.iter().filter_map(Content::ballot).collect(),
+        names: names.collect(),
+        ballots: operation
+            .contents()
+            .iter()
+            .filter_map(Content::ballot)
+            .collect(),
     }
 }
 
@@ -431,13 +437,9 @@ impl NonConsensusMessage {
     /// Returns the summary that goes into the log entry, for the second policy check.
     pub fn to_permit_subject(&self) -> PermitSubject {
         match self {
-            Self::Operation(operation) => {
-                // An entry has no fees. Listing high ones as a transfer makes the second check
-                // refuse them if that permission has just been removed.
-                let transfer =
-                    (operation.total_fee() > FEE_CAP).then_some(OperationName::Transaction);
-                permit_subject(operation, transfer)
-            }
+            // An entry has no fees. Listing high ones as a transfer makes the second check refuse
+            // them if that permission has just been removed.
+            Self::Operation(operation) => permit_subject(operation, required_operations(operation)),
             Self::Possession(_) => PermitSubject::Possession,
             // Every policy allows an empty list of operations, so the key only has to be enabled.
             Self::FencingOrder(_) => PermitSubject::Operation {

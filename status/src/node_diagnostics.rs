@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use rules::NodeId;
+use rules::cost::Cost;
 use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use serde::{Deserialize, Serialize};
@@ -138,10 +139,9 @@ pub struct RejectionStats {
     /// Versions up to 0.9.0 send neither this field nor the next one.
     #[serde(default)]
     pub attribution: Attribution,
-    /// Whether an authorized key requested something that [can spend](rules::cost::Cost::can_spend)
-    /// and was refused.
-    #[serde(default)]
-    pub is_spending_attempt: bool,
+    /// What the request could have cost, if an authorized key tried to [spend](Cost::can_spend) and
+    /// was refused.
+    pub spending_attempt: Option<Cost>,
 }
 
 /// Who sent a rejected request, from the most to the least credible.

@@ -225,6 +225,7 @@ async fn an_authenticated_drain_warns_without_paging_or_advising_it_r53() {
     assert!(!reply.contains("-operation "), "{reply}");
 
     // An intruder can't cover up the attempt with other requests.
+    cluster.send_as_baker(&staking(&cluster.key, &[1])).await;
     cluster.send_as_baker(&failing_noop()).await.signature();
     cluster.send_junk().await;
     cluster
@@ -234,6 +235,13 @@ async fn an_authenticated_drain_warns_without_paging_or_advising_it_r53() {
     let status = cluster.status().await;
     let screen = status.cluster_screen();
     assert_eq!(status.not_baking, None);
+    assert!(
+        status
+            .warnings
+            .iter()
+            .any(|warning| warning.contains("drain_delegate")),
+        "{screen}"
+    );
     assert!(screen.contains("compromised-baker-host.md"), "{screen}");
     assert!(!screen.contains("-operation drain"), "{screen}");
 }

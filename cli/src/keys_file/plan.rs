@@ -345,13 +345,18 @@ mod tests {
     }
 
     #[test]
-    fn allowing_transfers_warns_unless_requests_are_authenticated() {
+    fn allowing_transfers_warns_about_who_could_abuse_them() {
         let transfers = "operations = ['transaction']";
         let (_, warnings) = review("", transfers);
         assert!(warnings.contains("authentication is off"), "{warnings}");
 
         let authenticated = format!("{transfers}\nauthorized_keys = ['{}']", random_key());
-        assert_eq!(review("", &authenticated).1, "");
+        let (_, warnings) = review("", &authenticated);
+        assert!(warnings.contains("on the baker host"), "{warnings}");
+
+        let (_, warnings) = review(&authenticated, transfers);
+        assert!(warnings.contains("authentication is off"), "{warnings}");
+        assert_eq!(review(transfers, &authenticated).1, "");
     }
 
     #[test]

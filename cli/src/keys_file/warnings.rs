@@ -15,7 +15,7 @@ use crate::ui::output;
 /// Returns the warnings that would apply after these commands and don't apply already.
 ///
 /// Warnings are compared by their text. In the checks below, `reports` always describes the keys
-/// before the commands, so the `dropped_*` checks find nothing in the first pass. A command that
+/// before the commands, so checks for a change find nothing in the first pass. A command that
 /// would be refused is ignored here, because committing it reports the refusal.
 pub fn caused_by<'a>(
     reports: &KeyReports,
@@ -73,7 +73,7 @@ fn warnings_for(reports: &KeyReports, state: &State) -> Vec<String> {
     warnings.extend(enabled.iter().copied().filter_map(duplicate_authorized_key));
     for key in &enabled {
         warnings.extend(incomplete_voting_policy(reports, key));
-        warnings.extend(unauthenticated_spending(reports, key));
+        warnings.extend(costly_operation(reports, key));
         warnings.extend(dropped_kinds(reports, key));
     }
     warnings.extend(
@@ -158,22 +158,37 @@ fn duplicate_authorized_key(key: &EnrolledKey) -> Option<String> {
     ))
 }
 
-fn unauthenticated_spending(reports: &KeyReports, key: &EnrolledKey) -> Option<String> {
+fn costly_operation(reports: &KeyReports, key: &EnrolledKey) -> Option<String> {
     let hash = key.public_key.hash();
     // A threshold key signs no operations, whatever its policy says.
-    if !key.policy.authorized_keys.is_empty() || reports.has_share(hash) {
+    if reports.has_share(hash) {
         return None;
     }
 
-    let operation = costliest(key.policy.operations.iter().copied())?;
+    // Turning authentication off also exposes the operations that were already allowed.
+    let is_open = key.policy.authorized_keys.is_empty();
+    let before = reports
+        .enrolled(hash)
+        .filter(|before| before.enabled && (!is_open || before.policy.authorized_keys.is_empty()));
+    let is_new =
+        |name: &OperationName| before.is_none_or(|before| !before.policy.operations.contains(name));
+
+    let operation = costliest(key.policy.operations.iter().copied().filter(is_new))?;
     let Risk { cost, abuse } = Permission::Operation(operation).risk();
     if !cost.can_spend() {
         return None;
     }
+
+    let page = manual::page("signing-policies");
+    if is_open {
+        return Some(format!(
+            "{hash} will allow `{operation}` while request authentication is off, so anyone who \
+             can reach a node can {abuse}. Give it an authorized key first (see {page})"
+        ));
+    }
     Some(format!(
-        "{hash} will allow `{operation}` while request authentication is off, so anyone who can \
-         reach a node can {abuse}. Give it an authorized key first (see {})",
-        manual::page("signing-policies")
+        "{hash} will allow `{operation}`, so an attacker on the baker host could {abuse}. Allow \
+         operations that can spend only while you use them (see {page})"
     ))
 }
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use rules::cost::Cost;
 use serde::{Deserialize, Serialize};
 use status::{Attribution, Reason, RejectionStats, SigningLatency};
 use tezos::{Kind, Level, PublicKeyHash};
@@ -62,7 +63,7 @@ struct RejectionGroup {
     reason: Reason,
     // These keep a harmless or unauthenticated request from replacing one that matters.
     attribution: Attribution,
-    is_spending_attempt: bool,
+    spending_attempt: Option<Cost>,
 }
 
 #[derive(Debug)]
@@ -78,7 +79,7 @@ impl LastRejection {
 
     /// An attempt to spend pages nobody, so it must still be there when the operator next looks.
     fn can_be_a_problem(&self) -> bool {
-        self.is_recent() || self.stats.is_spending_attempt
+        self.is_recent() || self.stats.spending_attempt.is_some()
     }
 }
 
@@ -122,7 +123,7 @@ impl RecentActivity {
             kind,
             reason: Reason::AboveHead,
             attribution: Attribution::Accepted,
-            is_spending_attempt: false,
+            spending_attempt: None,
         };
         let streaks = self
             .rejections
@@ -164,7 +165,7 @@ impl RecentActivity {
             kind,
             reason: stats.last.reason,
             attribution: stats.attribution,
-            is_spending_attempt: stats.is_spending_attempt,
+            spending_attempt: stats.spending_attempt,
         };
 
         if let Some(previous) = self.rejections.remove(&group) {
@@ -237,7 +238,7 @@ impl RecentActivity {
 mod tests {
     use super::*;
 
-    fn refused_operation(reason: Reason, is_spending_attempt: bool) -> RejectionStats {
+    fn refused_operation(reason: Reason, spending_attempt: Option<Cost>) -> RejectionStats {
         let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
         RejectionStats {
             last: status::RejectedRequest {
@@ -255,7 +256,7 @@ mod tests {
             in_a_row: 1,
             levels: [].into(),
             attribution: Attribution::Accepted,
-            is_spending_attempt,
+            spending_attempt,
         }
     }
 
@@ -264,19 +265,19 @@ mod tests {
         let mut recent = RecentActivity::default();
         recent.record_rejection(
             "operation",
-            refused_operation(Reason::OperationNotAllowed, true),
+            refused_operation(Reason::OperationNotAllowed, Some(Cost::Fees)),
         );
 
         for hour in 1..=24 {
             tokio::time::advance(HOUR).await;
             for reason in [Reason::OperationNotAllowed, Reason::Malformed] {
-                recent.record_rejection("operation", refused_operation(reason, false));
+                recent.record_rejection("operation", refused_operation(reason, None));
             }
 
             let is_reported = recent
                 .rejections()
                 .iter()
-                .any(|stats| stats.is_spending_attempt);
+                .any(|stats| stats.spending_attempt.is_some());
             assert_eq!(is_reported, hour < 24, "after {hour} hours");
         }
     }

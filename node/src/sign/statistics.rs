@@ -1,7 +1,7 @@
 //! Reports each reply to the Prometheus metrics, the status page's recent activity and any failover
 //! drill that is running.
 
-use rules::cost::Permission;
+use rules::cost::{Cost, Permission, required_operations};
 use rules::state::EnrolledKey;
 use status::{Attribution, Reason, RejectedRequest, RejectionStats};
 use tezos::message::{DecodeError, SignableMessage};
@@ -77,7 +77,9 @@ pub(super) fn record_rejection(
     // The reply's advice is meant for whoever sent the request, who may not be the operator.
     let text = match authentication {
         Authentication::MissingOrInvalid => format!(
-            "a request without valid authentication was rejected ({})",
+            "rejected a request for {} without valid authentication ({}, {})",
+            request.key(),
+            request.label(),
             reason.name()
         ),
         Authentication::Valid | Authentication::NotRequired => error.text,
@@ -94,9 +96,12 @@ pub(super) fn record_rejection(
         decode_kind_and_level(request).map(|(_, level)| level)
     };
 
-    let is_spending_attempt = authentication == Authentication::Valid
-        && enrolled.is_some()
-        && has_prevented_spending(request, reason);
+    let spending_attempt = match (authentication, enrolled) {
+        (Authentication::Valid, Some(_)) => {
+            forbidden_cost(request, reason).filter(|cost| cost.can_spend())
+        }
+        _ => None,
+    };
     let rejection = RejectionStats {
         last: RejectedRequest {
             reason,
@@ -114,7 +119,7 @@ pub(super) fn record_rejection(
         in_a_row: 1,
         levels: level.into_iter().collect(),
         attribution,
-        is_spending_attempt,
+        spending_attempt,
     };
     metrics
         .recent
@@ -157,25 +162,25 @@ fn attribute(
     }
 }
 
-/// Returns whether a request was forbidden, and could have cost the baker any of its tez.
-fn has_prevented_spending(request: &SignerRequest, reason: Reason) -> bool {
+/// Returns what an operation or a proof could have cost, if it was refused for lack of permission.
+fn forbidden_cost(request: &SignerRequest, reason: Reason) -> Option<Cost> {
     let is_forbidden = matches!(
         reason,
         Reason::OperationNotAllowed | Reason::FeeTooHigh | Reason::ForeignProof
     );
-    let can_spend = |permission: Permission| permission.risk().cost.can_spend();
     if let SignerRequest::Prove(prove) = request {
-        return is_forbidden && can_spend(prove.permission());
+        return is_forbidden.then_some(prove.permission().risk().cost);
     }
 
     match SignableMessage::decode(request.key().curve(), request.bytes().to_vec()) {
-        Ok(SignableMessage::Operation(operation)) if is_forbidden => operation
-            .contents()
-            .iter()
-            .any(|content| can_spend(Permission::Operation(content.name()))),
-        // No policy can allow these, and most of them can spend, as an origination does.
-        Err(DecodeError::OperationRefused { .. }) => true,
-        Ok(_) | Err(_) => false,
+        Ok(SignableMessage::Operation(operation)) if is_forbidden => {
+            required_operations(&operation)
+                .map(|name| Permission::Operation(name).risk().cost)
+                .max()
+        }
+        // No policy can allow these, so assume the worst. An origination can take the balance.
+        Err(DecodeError::OperationRefused { .. }) => Some(Cost::FundsAndStake),
+        Ok(_) | Err(_) => None,
     }
 }
 

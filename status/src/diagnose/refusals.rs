@@ -8,6 +8,8 @@
 //! Requests that lack a required authentication don't reach these rules, and are left to
 //! [`lockout`](super::lockout).
 
+use std::cmp::Reverse;
+
 use tezos::Kind;
 
 use crate::phrasing::{capitalize, duration};
@@ -31,7 +33,7 @@ pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Probl
 
     // A key's summary explains the wait for its first level, and a competing cluster and an attempt
     // to spend have their own problems.
-    let is_reported_elsewhere = requests.is_spending_attempt
+    let is_reported_elsewhere = requests.spending_attempt.is_some()
         || matches!(
             last.reason,
             Reason::BelowFirstLevel | Reason::LostClusterSigns
@@ -82,11 +84,12 @@ pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Probl
 /// An intruder can obtain other signatures, so those don't clear the warning. It lasts for as long
 /// as the node reports the request, or until the operator changes the key.
 pub(super) fn spending_attempt(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    let last = facts
+    // Show the costliest request, or the operator's own stake could mask an intruder's drain.
+    let requests = facts
         .rejections_for(key.hash)
-        .filter(|requests| requests.is_spending_attempt)
-        .map(|requests| &requests.last)
-        .min_by_key(|last| last.age_s)?;
+        .filter(|requests| requests.spending_attempt.is_some())
+        .max_by_key(|requests| (requests.spending_attempt, Reverse(requests.last.age_s)))?;
+    let last = &requests.last;
 
     let diagnosis = format!(
         "Quorate refused an authenticated request for {} that could have cost you funds",
@@ -96,7 +99,7 @@ pub(super) fn spending_attempt(facts: &Facts, key: &KeyFacts) -> Option<Problem>
         "It came from {}, {} ago. If it wasn't yours, your baker host may be compromised: allow \
          nothing, and follow {}.\n\
          The reply was: {}.\n\
-         This warning clears after a day, or when you edit the key.",
+         This warning clears after a day, or with your next change to the key's policy.",
         facts.describe_host(&last.sender),
         duration(last.age_s),
         manual::page("compromised-baker-host"),

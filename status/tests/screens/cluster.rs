@@ -241,7 +241,7 @@ pub(crate) fn refuse<'a>(
         in_a_row: count.into(),
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
         attribution: Attribution::Accepted,
-        is_spending_attempt: false,
+        spending_attempt: None,
     });
     rejections.last_mut().unwrap()
 }

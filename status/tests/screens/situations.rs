@@ -470,7 +470,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         requests.kind = None;
         requests.levels.clear();
         requests.last.age_s = 8 * 3600;
-        requests.is_spending_attempt = true;
+        requests.spending_attempt = Some(rules::cost::Cost::FundsAndStake);
     }),
     ("block that another node has signed", |facts| {
         let failed = refuse(facts, Reason::NoLeader, 3, "no leader");

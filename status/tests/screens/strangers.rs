@@ -53,7 +53,8 @@ fn companion() -> Facts {
 #[test]
 fn unauthenticated_junk_changes_nothing_in_any_situation_r53() {
     for (name, _) in SITUATIONS {
-        let mut with_junk = facts(name);
+        let original = facts(name);
+        let mut with_junk = original.clone();
         if with_junk.nodes.is_empty() {
             continue;
         }
@@ -64,7 +65,7 @@ fn unauthenticated_junk_changes_nothing_in_any_situation_r53() {
             add_burst(&mut with_junk, *reason, Attribution::Stranger);
             add_burst(&mut with_junk, *reason, Attribution::UnverifiedBakerHost);
         }
-        assert_eq!(overview(with_junk), overview(facts(name)), "{name}");
+        assert_eq!(overview(with_junk), overview(original), "{name}");
     }
 }
 

@@ -50,8 +50,13 @@ fn can_spend(key: PublicKeyHash, policy: &Policy) -> Option<Finding> {
         .abuse;
     let names: Vec<_> = costly.map(OperationName::name).collect();
 
+    let attacker = if policy.authorized_keys.is_empty() {
+        "anyone who can reach a node"
+    } else {
+        "an attacker on the baker host"
+    };
     let diagnosis = format!(
-        "{key} allows {} operations, so an attacker on the baker host could {abuse}",
+        "{key} allows {} operations, so {attacker} could {abuse}",
         join_with_and(&names)
     );
     let finding = Finding::new(LocalCode::CanSpend, Severity::Nothing, diagnosis);

@@ -65,12 +65,12 @@ pub(super) async fn infer(
         return Ok(reports.share_authorized_keys(key.hash).to_vec());
     }
 
-    let adopted = old_signer::adopt(baker, secret_key_files, prompt)?;
     // A predecessor says exactly who bakes for this baker, even if its list is empty.
     let inherited = match predecessor {
         Some(policy) => Contribution::Keys(policy.authorized_keys.clone()),
         None => other_bakers::inherit(reports, baker, prompt)?,
     };
+    let adopted = old_signer::adopt(baker, secret_key_files, prompt)?;
 
     let mut keys = Vec::new();
     let mut was_declined = false;

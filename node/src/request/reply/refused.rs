@@ -125,7 +125,9 @@ impl Refused {
             Refusal::NotAuthenticated if context.is_proof_of_possession => format!(
                 "missing authentication signature field: octez-client sends none for a proof of \
                  possession. Run `quorate key prove-possession {key}` on a node, and pass its \
-                 output to octez-client with --consensus-key-pop or --companion-key-pop"
+                 output to octez-client with --consensus-key-pop or --companion-key-pop. For a proof \
+                 of another public key, see {} instead",
+                manual::section("signing-policies", "BLS multisig accounts")
             ),
             Refusal::NotAuthenticated => format!(
                 "missing authentication signature field: key {key} accepts only requests signed by \
@@ -190,7 +192,7 @@ impl Refused {
                 advise_on_operation(*name, &edit)
             ),
             Refusal::FeeTooHigh { .. } => format!(
-                "magic byte 0x03 not allowed for key {key}: {}; use a lower fee",
+                "fee not allowed for key {key}: {}; use a lower fee",
                 self.refusal
             ),
             Refusal::ForeignProof => format!(
