@@ -198,7 +198,8 @@ impl SignPath {
 
             // This also frees the slot, which must precede the reply because the baker may send its
             // next request immediately.
-            path.record_for_status(&context, &reply, admitted).await;
+            path.record_for_status(&context, &reply, std::future::ready(admitted))
+                .await;
             reply_sender.send(reply.clone()).ok();
 
             // Yield so that the connection task can send the reply before we spend time logging.
@@ -564,7 +565,7 @@ impl SignPath {
         let reply = self.finish(&mut context, reply);
         decision_log::write(&context, &reply, self.replica.node_id());
 
-        let slot = Arc::clone(&self.unadmitted_slot).lock_owned().await;
+        let slot = Arc::clone(&self.unadmitted_slot).lock_owned();
         self.record_for_status(&context, &reply, slot).await;
         reply
     }
@@ -574,7 +575,7 @@ impl SignPath {
         &self,
         context: &RequestContext<'_>,
         reply: &Reply,
-        slot: impl Send + 'static,
+        slot: impl Future<Output: Send + 'static>,
     ) {
         let Origin::Client(client) = context.origin else {
             return;

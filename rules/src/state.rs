@@ -238,15 +238,6 @@ impl State {
         }
     }
 
-    /// Returns the authorized keys of all enabled keys, which is the list that bakers choose from.
-    pub fn authorized_keys(&self) -> BTreeSet<&PublicKey> {
-        self.keys
-            .values()
-            .filter(|key| key.enabled)
-            .flat_map(|key| &key.policy.authorized_keys)
-            .collect()
-    }
-
     /// Returns whether the rules for redundant bakers apply to `key`, in which case its entries
     /// must identify the requesting baker.
     #[must_use]

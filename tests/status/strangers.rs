@@ -122,6 +122,28 @@ async fn unauthenticated_requests_cause_no_problem_and_no_advice_r53() {
 }
 
 #[tokio::test]
+async fn disabling_every_key_does_not_make_strangers_credible_r53() {
+    let cluster = Guarded::start(Curve::Ed25519).await;
+    let hash = cluster.key.hash().to_string();
+    cluster
+        .world
+        .quorate(cluster.follower, &["key", "disable", &hash, "--yes"])
+        .await;
+
+    let unknown = SecretKey::generate(Curve::Ed25519).unwrap();
+    request(
+        cluster.port(),
+        unknown.public_key(),
+        &cluster.vote(5, 0),
+        None,
+    )
+    .await;
+
+    let text = &cluster.status().await.unsigned[0].text;
+    assert!(!text.contains("quorate key"), "{text}");
+}
+
+#[tokio::test]
 async fn unauthenticated_requests_cannot_crowd_out_a_conflict_r53() {
     let cluster = Guarded::start(Curve::Ed25519).await;
     cluster.send_as_baker(&cluster.vote(5, 0)).await.signature();

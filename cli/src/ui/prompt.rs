@@ -81,7 +81,7 @@ impl Prompt {
         for warning in warnings {
             output::danger(warning);
         }
-        self.confirm(&format!("This could cost you rewards or funds. {question}"))
+        self.confirm(&format!("This change has risks. {question}"))
     }
 
     /// Asks until the answer is yes or no, so that a typo doesn't end a long dialog.

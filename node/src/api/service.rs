@@ -258,7 +258,12 @@ impl SignerService {
     fn authorized_keys(&self) -> HttpResponse {
         let state = self.path.replica().state();
         // Octez asks before every signature, and many keys share a baker, so hash each one once.
-        let bakers = state.authorized_keys();
+        let bakers: BTreeSet<&PublicKey> = state
+            .keys
+            .values()
+            .filter(|key| key.enabled)
+            .flat_map(|key| &key.policy.authorized_keys)
+            .collect();
         let clients: BTreeSet<_> = bakers.into_iter().map(PublicKey::hash).collect();
 
         // `{}` means that no authentication is required. An empty list would make Octez fail.

@@ -208,9 +208,16 @@ impl RecentActivity {
             .filter(|rejection| rejection.at.elapsed() < DAY)
             .collect();
 
+        // An intruder with an authorized key can cause any number of other refusals, so the
+        // costliest attempt to spend has a place of its own.
+        let attempt =
+            |rejection: &LastRejection| Some((rejection.stats.spending_attempt?, rejection.at));
+        let costliest = rejections.iter().copied().filter_map(attempt).max();
+
         // Junk gets only the places that are left, or it could hide a conflict or a lockout.
         rejections.sort_by_key(|rejection| {
             (
+                attempt(rejection) != costliest,
                 !rejection.can_be_a_problem(),
                 rejection.stats.attribution,
                 !rejection.stats.may_be_lockout(),
@@ -270,7 +277,7 @@ mod tests {
 
         for hour in 1..=24 {
             tokio::time::advance(HOUR).await;
-            for reason in [Reason::OperationNotAllowed, Reason::Malformed] {
+            for &reason in Reason::ALL {
                 recent.record_rejection("operation", refused_operation(reason, None));
             }
 

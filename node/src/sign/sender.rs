@@ -6,6 +6,8 @@
 //!
 //! **Invariant:** the result affects only what is reported, never a reply or a signature.
 
+use std::collections::BTreeSet;
+
 use raft_store::replica::Replica;
 use raft_store::runtime;
 use rules::command::Refusal;
@@ -29,12 +31,13 @@ pub(super) enum Authentication {
 /// Checks the authentication of a request that received `reply` instead of a signature.
 ///
 /// The verification shares a queue with signing, and runs even if the caller stops waiting. It
-/// therefore keeps `slot`, the caller's share of some limit on such work, until it has finished.
+/// therefore waits for `slot`, the caller's share of some limit on such work, and keeps it until
+/// it has finished.
 pub(super) async fn authenticate(
     replica: &Replica,
     request: &SignerRequest,
     reply: &Reply,
-    slot: impl Send + 'static,
+    slot: impl Future<Output: Send + 'static>,
 ) -> Authentication {
     if let Some(authentication) = implied_by(reply) {
         return authentication;
@@ -64,6 +67,7 @@ pub(super) async fn authenticate(
         return Authentication::MissingOrInvalid;
     };
 
+    let slot = slot.await;
     runtime::compute(move || {
         let _slot = slot;
         match find_authenticating_key(&authorized_keys, &signed, &signature) {
@@ -92,8 +96,17 @@ fn implied_by(reply: &Reply) -> Option<Authentication> {
 /// A key that isn't enrolled has no policy, but a baker authenticates all of its requests with one
 /// of the keys that the cluster lists.
 fn authorized_keys_for(state: &State, key: PublicKeyHash) -> Vec<PublicKey> {
-    match state.keys.get(&key) {
-        Some(enrolled) => enrolled.policy.authorized_keys.clone(),
-        None => state.authorized_keys().into_iter().cloned().collect(),
+    if let Some(enrolled) = state.keys.get(&key) {
+        return enrolled.policy.authorized_keys.clone();
     }
+
+    // Disabling every key, as in an incident, must not make strangers credible.
+    let are_all_disabled = state.keys.values().all(|key| !key.enabled);
+    let distinct: BTreeSet<_> = state
+        .keys
+        .values()
+        .filter(|key| key.enabled || are_all_disabled)
+        .flat_map(|key| &key.policy.authorized_keys)
+        .collect();
+    distinct.into_iter().cloned().collect()
 }

@@ -305,21 +305,6 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
 }
 
 #[test]
-fn the_cluster_lists_only_the_authorized_keys_of_enabled_keys() {
-    let client = tz1().public_key().clone();
-    let mut baker = Baker::with_policy(&tz1(), |policy| {
-        policy.authorized_keys = vec![client.clone()]
-    });
-    assert_eq!(baker.cluster.state.authorized_keys(), [&client].into());
-
-    let key = baker.key.hash();
-    baker
-        .cluster
-        .command(OperatorCommand::Disable { key, generation: 1 });
-    assert!(baker.cluster.state.authorized_keys().is_empty());
-}
-
-#[test]
 fn policy_ignores_whether_a_key_is_enabled_p4() {
     // Only a committed entry can refuse a disabled key, because the local state can be stale.
     let mut baker = Baker::new(&tz1(), enrollment());

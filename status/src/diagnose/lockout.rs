@@ -40,7 +40,8 @@ fn is_corroborated(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> 
     let activity = Activity::of(facts, key);
     let signature_age_s = key.last_signature_age_s();
 
-    // Without the chain, nothing else would ever alert for a baker that was set up wrongly.
+    // Nothing shows that this baker has ever worked, and no address is known as its host yet. A
+    // wrong authorized key is the likeliest mistake at this point, so we err toward the alarm.
     let is_due = !matches!(activity, Activity::Inactive | Activity::Observing);
     if is_due && signature_age_s.is_none() {
         return true;

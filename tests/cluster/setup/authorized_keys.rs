@@ -106,6 +106,12 @@ fn a_forgotten_copy_of_the_wallet_does_not_override_the_real_signer_r54() {
 
     let setup = format!("{SETUP} --secret-key-file key --yes");
     site.fails_with(1, &setup, "add --authorized-key");
+
+    // The same holds if the real signer has no authorized keys.
+    write_signer(&site, ".tezos-signer", Some("unencrypted:$SECRET"), GUEST);
+    site.sh(1, "rm .tezos-signer/authorized_keys").unwrap();
+    let setup = format!("{SETUP} --secret-key-file .tezos-signer --yes");
+    site.fails_with(1, &setup, "add --authorized-key");
 }
 
 #[test]

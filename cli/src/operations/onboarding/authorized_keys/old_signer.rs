@@ -35,23 +35,29 @@ pub(super) fn adopt(
     secret_key_files: &[PathBuf],
     prompt: Prompt,
 ) -> Result<Contribution> {
-    let mut candidates =
-        read_candidates(secret_key_files.iter().filter_map(|path| wallet_at(path)))?;
-    let are_named = !candidates.is_empty();
-    if !are_named {
+    let named: Vec<_> = secret_key_files
+        .iter()
+        .filter_map(|path| wallet_at(path))
+        .collect();
+    let mut candidates = read_candidates(named.iter().cloned())?;
+    if candidates.is_empty() {
         let wallets = Wallet::discover().into_iter();
         candidates = read_candidates(wallets.filter(|wallet| lists_baking_key(wallet, baker)))?;
     }
 
-    let has_secret = |wallet: &Wallet| {
-        baker
-            .keys
-            .iter()
-            .any(|key| wallet.has_unencrypted_secret(key.hash))
+    let is_being_replaced = |wallet: &Wallet| {
+        if named.is_empty() {
+            baker
+                .keys
+                .iter()
+                .any(|key| wallet.has_unencrypted_secret(key.hash))
+        } else {
+            named.contains(wallet)
+        }
     };
     let credible = candidates
         .iter()
-        .filter(|candidate| are_named || has_secret(&candidate.wallet))
+        .filter(|candidate| is_being_replaced(&candidate.wallet))
         .find(|candidate| is_written_by_key_owner(candidate));
 
     // If the files disagree, even a wallet with the secret key may be just a forgotten copy.
