@@ -51,6 +51,9 @@ def manage_keys(wallet: Wallet, words: list[str], is_mainnet: bool) -> bool:
             print(*(f"{name}: {key}" for name, key in wallet.hashes.items()), sep="\n")
         case ["import", "keys", "from", "mnemonic", _]:
             input("Enter your mnemonic: ")
+        case ["create", "bls", "proof", "for", name, "--override-public-key", public] if public.startswith("BLpk"):
+            # The mock has no BLS implementation, so it checks only the arguments.
+            wallet.key(name)
         case ["rpc", "get", path]:
             print(json.dumps(wallet.rpc(path)))
         case _:
