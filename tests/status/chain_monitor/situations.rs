@@ -194,7 +194,11 @@ impl Scenario {
         }
 
         let check = check_json(world, id).await?;
-        let finding = &check["reports"][0]["findings"][0];
+        // Only `check` has a hint about costly permissions, so there is nothing to compare it with.
+        let mut findings = check["reports"][0]["findings"].as_array().unwrap().iter();
+        let finding = findings
+            .find(|finding| finding["code"] != "can_spend")
+            .unwrap_or(&serde_json::Value::Null);
         let should_pass = severity == Severity::Nothing;
         if finding["code"].as_str() != code
             || finding["what"].as_str().map(without_counts) != expected
