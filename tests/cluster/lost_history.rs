@@ -38,11 +38,17 @@ async fn an_intact_node_reports_that_its_peers_lost_history_r51() {
         world.node(id).signal(Signal::CONT).unwrap();
     }
 
-    let forgotten = level_round(77, 0);
-    world
-        .sign_with_retry(&[3], &key, &attestation(&key, forgotten, 0))
-        .await
-        .signature();
+    // The restored pair can repeat a term, and writes an entry at each election. Lose more entries
+    // than that, or node 3's last one could have the same term and index as one of theirs, which
+    // only the comparison of states would notice.
+    let forgotten = level_round(77, 9);
+    for round in 0..=forgotten.round.get() {
+        let message = attestation(&key, level_round(77, round), 0);
+        world
+            .sign_with_retry(&[3], &key, &message)
+            .await
+            .signature();
+    }
     world
         .wait_for_watermark(3, &key, Kind::Attestation, forgotten)
         .await;
