@@ -68,20 +68,21 @@ groups:
         # The 2-minute window detects a busy baker's outage within a minute, and the 30-minute
         # window covers bakers that rarely have rights. Both exclude problems that have their own
         # alert, as well as expected refusals: requests below a new key's first level, and requests
-        # from the slower of two redundant bakers. The counters include strangers' requests, so the
-        # status must report an urgent problem too.
+        # from the slower of two redundant bakers. The first two counters include strangers'
+        # requests, so `quorate_baker_rejections_total` must have risen too.
         expr: |
           (
             sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed|other_baker"}[2m]))
               + sum by (job) (increase(quorate_failures_total[2m])) > 5
               unless sum by (job) (irate(quorate_requests_total{result=~"signed|replayed"}[2m])) > 0
+              unless sum by (job) (increase(quorate_baker_rejections_total{reason!~"below_first_level|conflict|malformed|other_baker"}[2m])) == 0
             or
             sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed|other_baker"}[30m]))
               + sum by (job) (increase(quorate_failures_total{reason!~"no_leader|not_leader"}[30m])) > 5
               unless sum by (job) (increase(quorate_requests_total{result=~"signed|replayed"}[30m])) > 0
+              unless sum by (job) (increase(quorate_baker_rejections_total{reason!~"below_first_level|conflict|malformed|other_baker|no_leader|not_leader"}[30m])) == 0
           )
           unless on (job) max_over_time(ALERTS{alertname=~"QuorateNoLeader|QuorateOtherSigner"}[2m])
-          unless max by (job) (max_over_time(quorate_problem_severity{cost=~"stake|now"}[2m])) == 0
         for: 15s
         labels: { severity: page }
         annotations:
@@ -165,10 +166,10 @@ groups:
             `signer.tls`.
 
       - alert: QuorateUnknownMessage
-        # Anyone can send junk, and only the status knows whether it came from your baker.
+        # Anyone can send junk, so some of it must have come from your baker.
         expr: |
           sum by (job) (increase(quorate_refusals_total{reason="malformed"}[10m])) > 2
-          unless max by (job) (max_over_time(quorate_problem{code="unknown_message"}[10m])) == 0
+          unless sum by (job) (increase(quorate_baker_rejections_total{reason="malformed"}[10m])) == 0
         labels: { severity: page }
         annotations:
           summary: Quorate is receiving messages that it cannot decode

@@ -19,6 +19,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry, Unit};
 use raft_store::replica::Replica;
+use status::Reason;
 use tezos::PublicKeyHash;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
@@ -39,6 +40,7 @@ pub struct Metrics {
     requests: Family<Labels<3>, Counter>,
     refusals: Family<Labels<1>, Counter>,
     failures: Family<Labels<1>, Counter>,
+    baker_rejections: Family<Labels<1>, Counter>,
     conflicts: Conflicts,
     responses: Family<[(&'static str, u16); 1], Counter>,
     requests_seconds: Histograms<2>,
@@ -78,6 +80,7 @@ impl Default for Metrics {
             requests: Family::default(),
             refusals: Family::default(),
             failures: Family::default(),
+            baker_rejections: Family::default(),
             conflicts: Conflicts::default(),
             responses: Family::default(),
             requests_seconds: Family::new_with_constructor(histogram),
@@ -109,6 +112,11 @@ impl Metrics {
             "failures",
             "Requests neither signed nor refused, by reason",
             self.failures.clone(),
+        );
+        registry.register(
+            "baker_rejections",
+            "Refused and failed requests, except those of strangers and attempts to spend",
+            self.baker_rejections.clone(),
         );
         registry.register(
             "http_responses",
@@ -176,6 +184,13 @@ impl Metrics {
             };
             reasons.get_or_create(&[("reason", reason)]).inc();
         }
+    }
+
+    /// Counts a refusal or a failure that alerts can treat as the baker's.
+    pub(crate) fn count_baker_rejection(&self, reason: Reason) {
+        self.baker_rejections
+            .get_or_create(&[("reason", reason.name())])
+            .inc();
     }
 
     /// Adds the conflicts of each key that is enrolled in `replica`.

@@ -17,15 +17,15 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
 
-  - name: refusals page only once the status attributes them to the baker
+  - name: refusals page only once some of them are the baker's, whatever the status says
     interval: 1m
     input_series:
       - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="malformed"}', values: "0+20x20" }
       - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="not_authenticated"}', values: "0+20x20" }
       - { series: 'quorate_failures_total{job="quorate",instance="n1",reason="timeout"}', values: "0x20" }
-      - { series: 'quorate_problem{job="quorate",instance="n1",code="unknown_message"}', values: "0x15 1x4" }
-      - { series: 'quorate_problem_severity{job="quorate",instance="n1",cost="now"}', values: "0x15 1x4" }
-      - { series: 'quorate_problem_severity{job="quorate",instance="n1",cost="later"}', values: "1x20" }
+      - { series: 'quorate_baker_rejections_total{job="quorate",instance="n1",reason="malformed"}', values: "0x15 20+20x4" }
+      - { series: 'quorate_baker_rejections_total{job="quorate",instance="n1",reason="operation_not_allowed"}', values: "0x15 20+20x4" }
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="unknown_message"}', values: "0x20" }
     promql_expr_test:
       - { expr: 'ALERTS', eval_time: 15m, exp_samples: [] }
       - expr: ALERTS{alertstate="firing"}

@@ -96,6 +96,17 @@ impl Guarded {
     }
 }
 
+/// Returns how many of a node's rejections count toward the Prometheus alerts.
+async fn alerting_rejections(world: &World, id: u64) -> u64 {
+    let metrics = raw::exchange(world.node(id).ports().ops, &raw::get("/metrics")).await;
+    metrics
+        .body
+        .lines()
+        .filter(|line| line.starts_with("quorate_baker_rejections_total"))
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+        .sum()
+}
+
 #[track_caller]
 fn assert_no_problem_about_requests(status: &Status) {
     assert_eq!(status.not_baking, None);
@@ -116,6 +127,10 @@ async fn unauthenticated_requests_cause_no_problem_and_no_advice_r53() {
     let status = cluster.status().await;
     assert_no_problem_about_requests(&status);
     assert!(!status.unsigned.is_empty());
+    assert_eq!(
+        alerting_rejections(&cluster.world, cluster.follower).await,
+        0
+    );
     for request in &status.unsigned {
         assert!(!request.text.contains("quorate "), "{request}");
     }
@@ -266,6 +281,10 @@ async fn an_authenticated_drain_warns_without_paging_or_advising_it_r53() {
     );
     assert!(screen.contains("compromised-baker-host.md"), "{screen}");
     assert!(!screen.contains("-operation drain"), "{screen}");
+    assert_eq!(
+        alerting_rejections(&cluster.world, cluster.follower).await,
+        0
+    );
 }
 
 #[tokio::test]
@@ -283,4 +302,5 @@ async fn without_authentication_only_a_body_with_a_message_raises_an_alarm_r53()
     request(world.port(1), &key, &[0x11], None).await;
     let status = world.cluster.status(1).await.unwrap();
     assert_eq!(status.problems()[0].code, Code::UnknownMessage);
+    assert_ne!(alerting_rejections(&world, 1).await, 0);
 }

@@ -52,7 +52,9 @@ pub(super) fn create(metrics: &Metrics) {
         } else {
             &metrics.refusals
         };
-        drop(family.get_or_create(&[("reason", reason.name())]));
+        let labels = [("reason", reason.name())];
+        drop(family.get_or_create(&labels));
+        drop(metrics.baker_rejections.get_or_create(&labels));
     }
 
     for status in STATUSES {

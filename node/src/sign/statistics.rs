@@ -102,6 +102,10 @@ pub(super) fn record_rejection(
         }
         _ => None,
     };
+    if attribution == Attribution::Accepted && spending_attempt.is_none() {
+        metrics.count_baker_rejection(reason);
+    }
+
     let rejection = RejectionStats {
         last: RejectedRequest {
             reason,

@@ -3,6 +3,7 @@
 //! A delegate registers its consensus and companion keys on the chain. Such a key is *pending*
 //! until the cycle in which it becomes active.
 
+use rules::cost::Permission;
 use rules::state::{Chains, KeyRole, Policy};
 use tezos::message::is_known_protocol;
 use tezos::{ChainId, OperationName, PublicKeyHash};
@@ -130,10 +131,13 @@ pub(super) fn deactivated(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         return Some(problem.with_command(fix, register));
     }
 
+    let abuse = Permission::Operation(OperationName::Delegation)
+        .risk()
+        .abuse;
     let fix = format!(
         "On a node, allow the reactivation with `quorate key edit {address} --add-operation \
-         delegation`, and revoke it afterward with `--remove-operation`. In between, run this on \
-         the baker host"
+         delegation`, and revoke it afterward with `--remove-operation`, because it lets an \
+         attacker {abuse}. In between, run this on the baker host"
     );
     Some(problem.with_command(fix, register))
 }

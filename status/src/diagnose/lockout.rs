@@ -2,13 +2,22 @@
 //!
 //! Its requests look just like a stranger's, so they are never enough for an alarm. That also takes
 //! evidence that a stranger can't supply: the key has never signed, the chain shows that it has
-//! stopped, or the requests come from a baker host.
+//! stopped, or the requests come from a baker host. The chain can refute that evidence afterward.
 
-use super::attestations::Activity;
+use rules::state::KeyRole;
+
+use super::activation::activation_notice;
+use super::attestations::{Activity, THREE_LEVELS_S};
 use super::refusals::{REPEATED, ROUNDING_S, has_expired, is_resolved};
 use crate::{Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, RejectionStats, Severity};
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+    // A key without rights has nothing to lose, and no signature would ever clear its alarm.
+    let signs_for_baker = key.is_expected_to_bake() || key.policy.role == KeyRole::Companion;
+    if !signs_for_baker || activation_notice(facts, key).is_some() {
+        return None;
+    }
+
     let requests = facts
         .rejections_from_anyone()
         .filter(|requests| requests.requested_key == key.hash)
@@ -40,10 +49,17 @@ fn is_corroborated(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> 
     let activity = Activity::of(facts, key);
     let signature_age_s = key.last_signature_age_s();
 
+    // If these had been the baker's requests, the chain would have counted a miss by now.
+    let was_checked_since = key
+        .miss_check_age_s
+        .is_some_and(|age_s| age_s.saturating_add(THREE_LEVELS_S) <= requests.last.age_s);
+    if was_checked_since && activity != Activity::Stopped {
+        return false;
+    }
+
     // Nothing shows that this baker has ever worked, and no address is known as its host yet. A
     // wrong authorized key is the likeliest mistake at this point, so we err toward the alarm.
-    let is_due = !matches!(activity, Activity::Inactive | Activity::Observing);
-    if is_due && signature_age_s.is_none() {
+    if key.is_expected_to_bake() && signature_age_s.is_none() {
         return true;
     }
 

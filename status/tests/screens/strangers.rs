@@ -122,3 +122,35 @@ fn a_baker_host_needs_no_confirmation_from_the_chain_r53() {
         Attribution::UnverifiedBakerHost
     ));
 }
+
+/// Behind a load balancer, every client has the baker host's address. After a recovery, a key has
+/// never signed.
+#[test]
+fn the_chain_refutes_an_imitator_before_an_alert_can_fire_r53() {
+    let mut recovered = between_rights(300);
+    the_key(&mut recovered).last_signed.clear();
+    the_key(&mut recovered).last_miss_age_s = None;
+
+    for quiet in [between_rights(300), recovered] {
+        let mut imitated = quiet.clone();
+        add_burst(
+            &mut imitated,
+            Reason::BadAuthentication,
+            Attribution::UnverifiedBakerHost,
+        );
+        for requests in &mut imitated.nodes[0].facts.diagnostics.rejections {
+            requests.last.age_s = 20;
+        }
+        assert_eq!(overview(imitated), overview(quiet));
+    }
+}
+
+#[test]
+fn a_key_without_rights_cannot_be_locked_out_r53() {
+    for name in ["pending key", "manager key that only votes"] {
+        assert!(
+            !reports_lockout(facts(name), Attribution::UnverifiedBakerHost),
+            "{name}"
+        );
+    }
+}
