@@ -13,8 +13,13 @@ route:
       # Notify again in case the first message goes unnoticed.
       repeat_interval: 30m
 
-# Suppress alerts that are only side effects of losing quorum.
 inhibit_rules:
+  # Page once for an outage, with the alert that names its cause.
+  - source_matchers: ['severity="page"', 'alertname!="QuorateUrgentProblem"']
+    target_matchers: [alertname="QuorateUrgentProblem"]
+    equal: [job]
+
+  # Suppress alerts that are only side effects of losing quorum.
   - source_matchers: [alertname="QuorateNoLeader"]
     target_matchers: ['alertname=~"QuorateNodeNotReady|QuorateNoNodeMayFail"']
     equal: [job]

@@ -14,6 +14,32 @@ groups:
   - name: quorate
     interval: 15s
     rules:
+      # The first two rules are general: they fire for whatever suspends the monitoring pings. The
+      # others are more specific, and often faster. alertmanager.yml shows how to avoid two pages for
+      # one outage.
+      - alert: QuorateUrgentProblem
+        # A node that is joining or cut off reports an outage that the cluster doesn't have, so its
+        # view counts only if no node is ready. The delay equals the grace time of the pings.
+        expr: |
+          max by (job) (
+            quorate_problem_severity{cost=~"stake|now"}
+              unless on (job, instance) (quorate_ready == 0 and on (job) quorate_ready == 1)
+          )
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: Your baker is losing rewards, or its stake is at risk
+          description: Run `quorate status` for the cause and the fix.
+
+      - alert: QuorateNeedsAttention
+        # Bridge short gaps, or a node in a crash loop would never fire the alert.
+        expr: max by (job, topic) (max_over_time(quorate_problem_severity{cost="soon"}[75s]))
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Quorate has a problem that you should fix soon: {{ $labels.topic }}"
+          description: Run `quorate status` for the cause and the fix.
+
       - alert: QuorateNoLeader
         # A node is only ready while its leader has a quorum.
         expr: max by (job) (quorate_ready) == 0 or max by (job) (up{job=~".*quorate.*"}) == 0
@@ -134,7 +160,8 @@ groups:
             to see what was signed.
 
       - alert: QuorateConflict
-        expr: sum by (job, key) (increase(quorate_conflicts_total[5m])) > 0
+        # The status reports a conflict for ten minutes. Outlast it, or the general rule pages again.
+        expr: sum by (job, key) (increase(quorate_conflicts_total[12m])) > 0
         labels: { severity: page }
         annotations:
           summary: Quorate refused to double sign with {{ $labels.key }}

@@ -10,9 +10,14 @@
 //! to disable a key, which requires a valid signature that this cluster can't have produced (see
 //! `rule`). That signature comes from the mempool or from a competing cluster's announcement.
 
+mod activity;
+mod blocks;
 mod counting;
+mod inactive;
 mod metrics;
+mod miss_log;
 mod misses;
+mod participation;
 mod poll;
 mod rule;
 mod stall;
@@ -44,7 +49,8 @@ struct Shared {
     new_finding: Notify,
     /// Why this node can't detect other signers, if it is the leader.
     unmonitored_reason: Mutex<Option<String>>,
-    missed: metrics::MissCounter,
+    missed_attestations: metrics::MissCounter,
+    missed_blocks: metrics::MissCounter,
 }
 
 impl ChainMonitor {

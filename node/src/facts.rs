@@ -28,7 +28,7 @@ use rules::NodeId;
 use rules::member::Member;
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
-use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status};
+use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status, Topic};
 use tezos::PublicKeyHash;
 
 pub(crate) use self::clocks::leader_clock;
@@ -59,6 +59,8 @@ pub(crate) struct Observer {
     pub(crate) faults: Faults,
     pub(crate) chain_monitor: ChainMonitor,
     pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
+    /// The value of [`Facts::lasting`], which comes from earlier statuses.
+    pub(crate) lasting: Mutex<BTreeSet<Topic>>,
     record_files: Mutex<RecordFiles>,
     remembered: Mutex<RememberedNodes>,
     file_check_lock: Arc<tokio::sync::Mutex<()>>,
@@ -91,6 +93,7 @@ impl Observer {
             chain_monitor,
             record_files: Mutex::new(record_files),
             remembered: Mutex::new(RememberedNodes::load(&config.data_dir)),
+            lasting: Mutex::default(),
             file_check_lock: Arc::default(),
             diagnostics: Mutex::new(diagnostics),
         })
@@ -163,6 +166,7 @@ impl Observer {
             .any(|node| node.is_responsive() && node.facts.stuck.is_some());
         let cannot_fence = is_fencing_impossible(&enrolled, &threshold_keys, &nodes);
         let old_nodes = self.old_nodes(cannot_fence);
+        let lasting = self.lasting.lock().clone();
 
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -192,6 +196,7 @@ impl Observer {
             shared_keys: threshold_keys,
             faults: self.own_faults(),
             enrolled,
+            lasting,
             minute_ms: milliseconds(times.minute()),
             connect_command: self.config.baker.map(|_| self.config.connect_command()),
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),

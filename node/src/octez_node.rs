@@ -316,7 +316,9 @@ impl OctezNode {
         }
 
         let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES_MAX);
-        let parsed = match body.collect().await {
+        let body = body.collect().await;
+        let has_succeeded = status.is_success() && body.is_ok();
+        let parsed = match body {
             Ok(body) if status.is_success() => {
                 serde_json::from_slice(&body.to_bytes()).map_err(|error| error.to_string())
             }
@@ -333,6 +335,7 @@ impl OctezNode {
             let fix = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
             OctezError {
                 status: Some(status.as_u16()),
+                is_unreadable: has_succeeded,
                 ..OctezError::new(&diagnosis, fix)
             }
         })

@@ -6,6 +6,7 @@
 pub mod health;
 pub mod heartbeat_url;
 pub mod load_balancers;
+pub(crate) mod problem_watch;
 mod problems;
 
 use std::net::{IpAddr, SocketAddr};

@@ -13,6 +13,7 @@ use std::fmt;
 
 use rules::policy::{FencingRequest, PossessionRequest};
 use serde::{Deserialize, Serialize};
+use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{Digest, PublicKeyHash, Signature};
 
 /// Anything that a key can be asked to sign.
@@ -57,6 +58,14 @@ pub struct PartialSignRequest {
 pub type PartialsBySplit = BTreeMap<Digest, Signature>;
 
 impl SignerRequest {
+    /// Decodes a consensus message for a report about a request that may never have been decided.
+    pub(crate) fn decode_consensus(&self) -> Option<ConsensusMessage> {
+        match SignableMessage::decode(self.key().curve(), self.bytes().to_vec()) {
+            Ok(SignableMessage::Consensus(message)) => Some(message),
+            Ok(SignableMessage::Operation(_)) | Err(_) => None,
+        }
+    }
+
     pub const fn key(&self) -> PublicKeyHash {
         match self {
             Self::Sign(sign) => sign.key,

@@ -56,7 +56,7 @@ use crate::http::tls::Certificate;
 use crate::keys::Keyring;
 use crate::metrics::Metrics;
 use crate::ops::health::{HealthFacts, Monitor};
-use crate::ops::{Ops, ProblemMetric, heartbeat_url, serve_ops};
+use crate::ops::{Ops, ProblemMetric, heartbeat_url, problem_watch, serve_ops};
 use crate::peers::join_protocol::SharedOperatorService;
 use crate::peers::tls_transport::TlsTransport;
 use crate::run::audit::{AuditFile, reopen_audit};
@@ -366,7 +366,8 @@ async fn wait_and_drain(
     }
 }
 
-/// Starts the chain monitor and the monitoring pings. Returns the chain head that they track.
+/// Starts the chain monitor, the log of problems and the monitoring pings. Returns the chain head
+/// that they track.
 fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
     let config = &observer.config;
     let cluster = &observer.cluster;
@@ -378,6 +379,7 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
         cluster.clone(),
         config.clone(),
         head.clone(),
+        Arc::clone(&observer.metrics),
     ));
     tasks.spawn(
         chain_monitor
@@ -404,8 +406,14 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
         );
     }
 
+    let (verdicts, pause_reasons) = watch::channel(None);
+    tasks.spawn(problem_watch::run(Arc::clone(observer), verdicts));
     if let Some(url) = config.heartbeat_url.clone() {
-        tasks.spawn(heartbeat_url::send(url, Arc::clone(observer)));
+        tasks.spawn(heartbeat_url::send(
+            url,
+            Arc::clone(observer),
+            pause_reasons,
+        ));
     }
     head
 }

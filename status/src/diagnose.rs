@@ -15,6 +15,7 @@ mod hosts;
 mod keys;
 mod lifecycle;
 mod lockout;
+mod losses;
 mod migration;
 mod nodes;
 mod other_signers;
@@ -33,7 +34,7 @@ pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
 pub use self::nodes::unknown_members_fix;
 pub use self::registration::diagnose_unused_companion;
-use crate::{Code, Facts, OldNode, Problem, Severity, Verdict};
+use crate::{Code, Facts, OldNode, Problem, Severity, Topic, Verdict};
 
 /// Returns all problems, most serious first.
 ///
@@ -81,6 +82,12 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     match lifecycle::diagnose(facts) {
         Some(problem) => problems.push(problem),
         None => problems.extend(diagnose_running_cluster(facts, &explained)),
+    }
+
+    for problem in &mut problems {
+        if problem.escalates && facts.lasting.contains(&Topic::of(problem)) {
+            problem.severity = problem.severity.min(Severity::Soon);
+        }
     }
 
     // Until the cluster can sign, minor problems would only distract from the next step.

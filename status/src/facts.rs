@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
 pub use self::key::{Delegate, DelegateKey, KeyFacts};
-pub use self::misses::RecentMisses;
+pub use self::misses::{BakerMisses, LostBlocks, RecentMisses};
 pub use self::node::{NodeFacts, NodeReport, Role, StuckReason, UnreachableReason};
-use crate::{Attribution, Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival};
+use crate::{Attribution, Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival, Topic};
 
 /// The block time on Mainnet, in seconds.
 pub const BLOCK_TIME_S: u64 = 6;
@@ -77,6 +77,9 @@ pub struct Facts {
     pub faults: Vec<Fault>,
     #[serde(skip)]
     pub enrolled: BTreeMap<PublicKeyHash, KeyFacts>,
+    /// The topics whose problems have lasted too long to be routine maintenance.
+    #[serde(skip)]
+    pub lasting: BTreeSet<Topic>,
     /// The length of a minute, which tests shorten.
     #[serde(skip)]
     pub minute_ms: u64,

@@ -88,11 +88,12 @@ impl Headline {
                 .collect(),
         };
 
-        // The alert for missed attestations outlasts the outage that caused them.
+        // The alert for a key's own missed attestations outlasts the outage that caused them.
+        let lingers = |problem: &Problem| problem.code == Code::Missed && problem.aspect.is_none();
         let has_recovered = evidence.has_recovered()
             && problems
                 .iter()
-                .all(|problem| problem.code == Code::Missed || !problem.stops_baking());
+                .all(|problem| lingers(problem) || !problem.stops_baking());
 
         match problems.first() {
             Some(problem) if problem.stops_baking() && has_recovered => Self {

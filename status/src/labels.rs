@@ -32,7 +32,8 @@ pub enum Severity {
     Stake,
     /// The baker is losing rewards.
     Now,
-    /// The baker will lose rewards at the next failure, or on a known date.
+    /// The baker will lose rewards at the next failure or on a known date, a node will stop if
+    /// left alone, or a configured safeguard has stopped working.
     Soon,
     /// The problem needs attention, but doesn't justify an alert yet.
     Later,
@@ -43,16 +44,6 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// Every severity, from most to least serious.
-    pub const ALL: [Self; 6] = [
-        Self::Stake,
-        Self::Now,
-        Self::Soon,
-        Self::Later,
-        Self::Little,
-        Self::Nothing,
-    ];
-
     pub const fn name(self) -> &'static str {
         match self {
             Self::Stake => "stake",

@@ -17,19 +17,20 @@ mod overview;
 mod page;
 pub mod phrasing;
 mod problem;
+mod problem_log;
 mod report;
 mod rivals;
 mod screen;
 pub mod text;
 
-pub use alerting::AlertState;
+pub use alerting::{AlertState, Topic, severity_labels};
 pub use diagnose::bakers::LAG_LEVELS_MAX;
 pub use diagnose::{
     diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
 };
 pub use facts::{
-    BLOCK_TIME_S, Delegate, DelegateKey, Facts, KeyFacts, NodeFacts, NodeReport, RecentMisses,
-    Role, StuckReason, UnreachableReason,
+    BLOCK_TIME_S, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks, NodeFacts,
+    NodeReport, RecentMisses, Role, StuckReason, UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};
@@ -40,5 +41,6 @@ pub use node_diagnostics::{
 pub use overview::Overview;
 pub use page::page;
 pub use problem::{Problem, numbered_list};
+pub use problem_log::{ProblemChange, ProblemLog};
 pub use report::{KeyCycleStats, Status};
 pub use rivals::{OldNode, OtherSignerProof, RemovalReport, Rival, Verdict};

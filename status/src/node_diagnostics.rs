@@ -44,6 +44,10 @@ pub struct NodeDiagnostics {
     pub signing_latency: SigningLatency,
     /// The duration of the last fsync.
     pub fsync_us: Option<u64>,
+    /// Whether the disk is almost full, which its `DiskHealth` can't say while it is also slow.
+    /// Versions up to 0.9.0 don't send this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_low_on_space: bool,
     /// The median round-trip time to each peer.
     #[serde(rename = "trips_ms")]
     pub round_trips_ms: BTreeMap<NodeId, u64>,

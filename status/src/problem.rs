@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use rules::NodeId;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
@@ -26,6 +27,15 @@ pub struct Problem {
     pub commands: Vec<String>,
     /// The affected key, if the problem concerns a single key.
     pub key: Option<PublicKeyHash>,
+    /// The affected node, if the problem concerns a single node.
+    #[serde(skip)]
+    pub(crate) node: Option<NodeId>,
+    /// Tells apart unrelated conditions that share a code.
+    #[serde(skip)]
+    pub(crate) aspect: Option<&'static str>,
+    /// Whether the problem becomes `Soon` if it lasts.
+    #[serde(skip)]
+    pub(crate) escalates: bool,
 }
 
 impl Problem {
@@ -38,6 +48,9 @@ impl Problem {
             fix: String::new(),
             commands: Vec::new(),
             key: None,
+            node: None,
+            aspect: None,
+            escalates: false,
         }
     }
 
@@ -62,6 +75,30 @@ impl Problem {
     pub(crate) fn with_key(self, key: PublicKeyHash) -> Self {
         Self {
             key: Some(key),
+            ..self
+        }
+    }
+
+    pub(crate) fn with_node(self, node: NodeId) -> Self {
+        Self {
+            node: Some(node),
+            ..self
+        }
+    }
+
+    pub(crate) fn with_aspect(self, aspect: &'static str) -> Self {
+        Self {
+            aspect: Some(aspect),
+            ..self
+        }
+    }
+
+    /// Marks a safeguard that has stopped working, but that routine maintenance also interrupts.
+    /// It becomes `Soon` only once it has [lasted](crate::AlertState::lasting_topics), so that a
+    /// restart changes no exit code.
+    pub(crate) fn escalating(self) -> Self {
+        Self {
+            escalates: true,
             ..self
         }
     }

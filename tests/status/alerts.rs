@@ -205,4 +205,20 @@ async fn alertmanager_delivers_an_alert_to_telegram() {
         text.push_str(&String::from_utf8_lossy(&bytes[..length]));
     }
     assert!(text.starts_with("POST /botBOT_TOKEN/sendMessage"), "{text}");
+
+    // The general alert pages only for a cluster that has no more specific one.
+    let url = format!("{}/api/v2/alerts", alertmanager.url);
+    let general = json!([
+        { "labels": { "alertname": "QuorateUrgentProblem", "severity": "page" } },
+        { "labels": { "alertname": "QuorateUrgentProblem", "severity": "page", "job": "other" } },
+    ]);
+    http.post(&url).json(&general).send().await.unwrap();
+
+    let alerts: Vec<Value> = http.get(&url).send().await.unwrap().json().await.unwrap();
+    let suppressed: Vec<_> = alerts
+        .iter()
+        .filter(|alert| alert["status"]["state"] == "suppressed")
+        .map(|alert| &alert["labels"])
+        .collect();
+    assert_eq!(suppressed, [&general[0]["labels"]]);
 }

@@ -17,6 +17,25 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
 
+  - name: the general rules ignore a node that is cut off, and bridge a crash loop
+    interval: 15s
+    input_series:
+      - { series: 'quorate_ready{job="quorate",instance="n1"}', values: "1x80 0x40" }
+      - { series: 'quorate_ready{job="quorate",instance="n2"}', values: "0x120" }
+      - { series: 'quorate_problem_severity{job="quorate",instance="n2",code="no_majority",cost="now",topic="no_majority"}', values: "1x120" }
+      - { series: 'quorate_problem_severity{job="quorate",instance="n1",code="node_silent",cost="soon",topic="no_spare"}', values: "1x30 stale" }
+      - { series: 'quorate_problem_severity{job="quorate",instance="n1",code="link_cut",cost="soon",topic="no_spare"}', values: "_x33 1x47 stale" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateNeedsAttention",alertstate="firing",job="quorate",severity="ticket",topic="no_spare"}', value: 1 }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 26m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateNoLeader",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateUrgentProblem",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+
   - name: refusals page only once some of them are the baker's, whatever the status says
     interval: 1m
     input_series:

@@ -2,6 +2,7 @@
 
 pub(crate) mod bakery;
 mod headline;
+mod losses;
 mod runs;
 mod situations;
 mod today;

@@ -202,11 +202,14 @@ fn path(outage: Outage) -> PathBuf {
     PathBuf::from(dir).join(format!("{outage:?}.txt"))
 }
 
-/// Returns the Quorate metrics that the rules refer to.
+/// Returns the Quorate metrics that the specific rules refer to. The general rules are tested
+/// against every problem instead, in `status/tests/screens/alerts.rs`.
 fn metrics_in_rules() -> BTreeSet<&'static str> {
     let is_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let names = RULES.split(|char| !is_name(char));
-    names.filter(|name| name.starts_with("quorate_")).collect()
+    names
+        .filter(|name| name.starts_with("quorate_") && *name != "quorate_problem_severity")
+        .collect()
 }
 
 /// Evaluates the rules on all recordings, keeping one in `every` scrapes. Returns the alerts that

@@ -57,7 +57,7 @@ fn every_requirement_has_a_test_or_a_reason() {
         );
     }
 
-    assert_eq!(number, 54);
+    assert_eq!(number, 56);
 }
 
 fn has_heading(page: &Path, anchor: &str) -> bool {

@@ -7,21 +7,27 @@
 //! [`super::misses`] defines polls and quiet keys.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::replica::Replica;
 use raft_store::state_machine::StateRef;
-use rules::state::{EnrolledKey, KeyRole};
-use tezos::{ChainId, Kind, Level, PublicKeyHash};
+use rules::state::EnrolledKey;
+use tezos::{ChainId, Level, PublicKeyHash};
 use tokio::time::Instant;
 
-use super::ChainMonitor;
+use super::activity::KeyActivity;
+use super::inactive::InactiveKeys;
+use super::miss_log::{self, MissLog};
 use super::misses::MissTracker;
-use super::poll::{CycleCache, KeyActivity, Poll, SharedResponses};
+use super::participation::{Misses, Participation, Unusable};
+use super::poll::{CycleCache, Poll, SharedResponses};
 use super::stall::StallDetector;
+use super::{ChainMonitor, blocks};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::hello::tally::{Tally, TallyPeriod};
+use crate::metrics::Metrics;
 use crate::octez_node::OctezNode;
 use crate::sign::chain_head::ChainHead;
 
@@ -29,7 +35,13 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ChainMonitor {
     /// Updates the tallies whenever this node is the leader, until aborted.
-    pub(crate) async fn maintain_tallies(self, cluster: Cluster, config: Config, head: ChainHead) {
+    pub(crate) async fn maintain_tallies(
+        self,
+        cluster: Cluster,
+        config: Config,
+        head: ChainHead,
+        metrics: Arc<Metrics>,
+    ) {
         let mut counter = Counter {
             chain_monitor: self,
             cluster: &cluster,
@@ -39,6 +51,8 @@ impl ChainMonitor {
             polled_at: None,
             caches: BTreeMap::new(),
             trackers: BTreeMap::new(),
+            inactive: InactiveKeys::default(),
+            log: MissLog::new(cluster.clone(), metrics),
             stall: StallDetector::new(config.times.witness_interval),
         };
 
@@ -73,6 +87,8 @@ struct Counter<'a> {
     caches: BTreeMap<PublicKeyHash, CycleCache>,
     /// What this node has observed of each key since it became the leader.
     trackers: BTreeMap<PublicKeyHash, MissTracker>,
+    inactive: InactiveKeys,
+    log: MissLog,
     stall: StallDetector,
 }
 
@@ -80,12 +96,19 @@ impl<'a> Counter<'a> {
     async fn update_all(&mut self, replica: &Replica) {
         let hashes: Vec<_> = replica.state().keys.keys().copied().collect();
         let poll = self.start_poll_if_due(&hashes).await;
+        if poll.is_some() {
+            let tallies = self.chain_monitor.records().tallies;
+            self.inactive = InactiveKeys::choose(&replica.state(), &tallies);
+        }
 
         for hash in hashes {
             // A key without an entry triggers an early poll. Mark it as polled even if the poll
             // failed or skips this key, or it would trigger another one on every tick.
             self.caches.entry(hash).or_default();
             self.update_key(hash, replica, poll.as_ref()).await;
+        }
+        if poll.is_some() {
+            self.log.summarize_omitted();
         }
     }
 
@@ -134,14 +157,17 @@ impl<'a> Counter<'a> {
 
         let mut tally = previous.clone();
         tally.set_time(now_s);
+        if tally.period != previous.period {
+            miss_log::totals(&previous, hash);
+        }
         self.update_from_chain(&mut tally, &key, poll).await;
 
         // `key` lists all recent levels every time, and `add` skips those already counted.
-        tally.attestations.add(&key.attestations);
+        tally.attestations.add(&key.attestations.levels());
         // Once the cycle is known, the poll counts the blocks that were actually included, so
         // signed blocks are only a fallback.
         if self.config.octez_node.is_none() || matches!(tally.period, TallyPeriod::Date(_)) {
-            tally.blocks.add(&key.blocks);
+            tally.blocks.add(&key.blocks.levels());
         }
 
         // Version 0 has never been stored.
@@ -150,18 +176,7 @@ impl<'a> Counter<'a> {
         }
     }
 
-    /// Adds what octez-node knows to the tally, in these steps:
-    ///
-    /// 1. `observe` notes in the tracker whether the key is quiet, and whether new misses could
-    ///    predate its first level and so be intended. It needs the tally's previous head.
-    /// 2. `update`, during a poll, advances the tally's head and cycle, and refreshes its delegate
-    ///    and block counts. Between polls, we go on only if a quiet key is due for a check.
-    /// 3. `mark` flags the tally if octez-node has *stalled*: it claims to be synced, but
-    ///    its head has stopped advancing. An unchanged count of misses then proves nothing.
-    /// 4. `check` reads that count into the tally, for the delegate that step 2 found, and returns
-    ///    the new misses for the metrics.
-    /// 5. `finish_minute`, during a poll, updates the tally's streak of minutes with misses. It
-    ///    comes last so that the minute includes this check.
+    /// Adds what octez-node knows to the tally, in the order that [`super::misses`] describes.
     async fn update_from_chain(
         &mut self,
         tally: &mut Tally,
@@ -175,38 +190,113 @@ impl<'a> Counter<'a> {
             return;
         };
 
-        let tracker = self
-            .trackers
-            .entry(key.hash)
-            .or_insert_with(MissTracker::new);
-        tracker.observe(tally, key);
-
-        // `update` returns false if octez-node is behind the head in the tally, in which case its
-        // count of misses is stale too.
-        let should_check = match poll {
-            Some(poll) => {
-                poll.update(tally, key, self.caches.entry(key.hash).or_default())
-                    .await
+        let interval = self.config.times.witness_interval;
+        self.tracker(key).observe(tally, key);
+        if let Some(poll) = poll {
+            // If octez-node is behind the head in the tally, its other responses are stale too.
+            let is_current = tally.set_head(poll.position.level, poll.now_s);
+            if !is_current {
+                return;
             }
-            None => tracker.is_due(self.config.times.witness_interval),
-        };
-        if !should_check {
+            self.poll_key(poll, tally, key).await;
+        } else if !self.tracker(key).is_due(interval) {
             return;
         }
 
+        let Some(baker) = key.active_delegate(tally) else {
+            if let Some(poll) = poll {
+                let misses = self.inactive.check(poll, tally, key.hash).await;
+                self.report(tally, key, &misses);
+            }
+            return;
+        };
+
         self.stall.mark(node, tally).await;
 
-        let period = tally.period;
+        let participation = Participation { node, baker };
         let now_s = self.cluster.now().as_secs();
-        let missed = tracker.check(node, tally, key, now_s).await;
-        self.chain_monitor.shared.missed.count(key.hash, missed);
-
-        if poll.is_some() {
-            tracker.finish_minute(tally);
+        match self
+            .tracker(key)
+            .check(&participation, tally, key, now_s)
+            .await
+        {
+            Ok(misses) => self.report(tally, key, &misses),
+            Err(Unusable::NewCycle) => self.polled_at = None,
+            Err(Unusable::NoCount) => {}
         }
-        if tally.period != period {
-            // The delegate's active key can change with the cycle, so refresh it right away.
-            self.polled_at = None;
+        if poll.is_some() {
+            self.tracker(key).finish_minute(tally);
+        }
+    }
+
+    fn tracker(&mut self, key: &KeyActivity) -> &mut MissTracker {
+        self.trackers
+            .entry(key.hash)
+            .or_insert_with(MissTracker::new)
+    }
+
+    /// Advances the tally's cycle, and refreshes its delegate and its blocks.
+    async fn poll_key(&mut self, poll: &Poll<'_>, tally: &mut Tally, key: &KeyActivity) {
+        let position = poll.position;
+        if matches!(tally.period, TallyPeriod::Cycle(cycle) if cycle < position.cycle) {
+            self.finish_cycle(poll, tally, key).await;
+        }
+        tally.set_cycle(position.cycle, position.cycle_start());
+
+        poll.update(tally, key, self.caches.entry(key.hash).or_default())
+            .await;
+        self.count_blocks(poll, tally, key, position.level.get())
+            .await;
+    }
+
+    /// Counts what happened between the last poll and the end of its cycle, and logs the totals.
+    async fn finish_cycle(&mut self, poll: &Poll<'_>, tally: &mut Tally, key: &KeyActivity) {
+        let last_level = poll.position.cycle_start().saturating_sub(1);
+        self.count_blocks(poll, tally, key, last_level).await;
+
+        if let Some(baker) = tally.baker() {
+            let participation = Participation {
+                node: poll.node,
+                baker,
+            };
+            let misses = participation.finish_cycle(tally, poll.position).await;
+            self.report(tally, key, &misses);
+            tally.misses_counted_below = Level::new(last_level);
+        }
+
+        tally
+            .attestations
+            .end_at(last_level, &key.attestations.levels());
+        miss_log::totals(tally, key.hash);
+    }
+
+    async fn count_blocks(
+        &mut self,
+        poll: &Poll<'_>,
+        tally: &mut Tally,
+        key: &KeyActivity,
+        through: u32,
+    ) {
+        if !key.is_expected_to_bake {
+            return;
+        }
+
+        let cache = self.caches.entry(key.hash).or_default();
+        let lost = blocks::count(poll, tally, key, cache, through, &mut self.log).await;
+        self.chain_monitor
+            .shared
+            .missed_blocks
+            .count(key.hash, lost);
+    }
+
+    fn report(&mut self, tally: &Tally, key: &KeyActivity, misses: &Misses) {
+        self.log.attestations(tally, key, misses);
+
+        // This metric can page, even for the restart that every migration needs. Another signer's
+        // misses therefore alert only through the status.
+        if key.active_delegate(tally).is_some() {
+            let metric = &self.chain_monitor.shared.missed_attestations;
+            metric.count(key.hash, misses.count);
         }
     }
 
@@ -219,14 +309,7 @@ impl<'a> Counter<'a> {
     ) -> Option<(Tally, KeyActivity)> {
         let key = state.keys.get(&hash)?;
         let chain = chain_of(key, self.config.octez_node.as_ref())?;
-        let activity = KeyActivity {
-            hash,
-            is_expected_to_bake: key.enabled && key.policy.role != KeyRole::Companion,
-            first_level: key.policy.chains.first_level(chain),
-            highest_level: highest_level(key, chain),
-            attestations: state.granted_levels(hash, chain, Kind::Attestation),
-            blocks: state.granted_levels(hash, chain, Kind::Block),
-        };
+        let activity = KeyActivity::new(hash, key, chain, state);
 
         let known = self
             .chain_monitor
@@ -253,6 +336,8 @@ impl<'a> Counter<'a> {
         let is_partial = has_signed && key.chains_at_s < self.started_s;
         let tally = Tally {
             version,
+            // If all nodes were off, the outage began around the key's last attestation.
+            misses_counted_below: activity.attestations.unknown_through(),
             ..Tally::new(chain, now_s, is_partial)
         };
         Some((tally, activity))
@@ -270,17 +355,6 @@ impl<'a> Counter<'a> {
             tallies.insert(hash, tally);
         }
     }
-}
-
-/// Prefers the last attestation, so that a baker that now only preattests counts as quiet. A
-/// watermark without a granted message was merely closed, so it isn't an attestation.
-fn highest_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
-    key.watermarks
-        .get(&(chain, Kind::Attestation))
-        .filter(|watermark| watermark.granted_digest().is_some())
-        .map(|watermark| watermark.level_round)
-        .or_else(|| key.highest_watermark(chain))
-        .map(|highest| highest.level)
 }
 
 /// Picks octez-node's chain if the key can sign on it, and otherwise the most recently used chain.

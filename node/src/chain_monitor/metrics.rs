@@ -18,7 +18,7 @@ use crate::metrics::Metrics;
 
 type ByKey<M> = Family<[(&'static str, String); 1], M>;
 
-/// The missed attestations that this node has learned of as the leader.
+/// The misses of one kind that this node has learned of as the leader.
 #[derive(Debug, Default)]
 pub(super) struct MissCounter(ByKey<Counter>);
 
@@ -57,7 +57,8 @@ impl Collector for ChainMonitorMetrics {
         let levels = ByKey::<Gauge>::default();
         let denounced = ByKey::<Gauge>::default();
         for (hash, key) in &replica.state().keys {
-            chain_monitor.shared.missed.count(*hash, 0);
+            chain_monitor.shared.missed_attestations.count(*hash, 0);
+            chain_monitor.shared.missed_blocks.count(*hash, 0);
 
             let proof = records.other_signer_proof(*hash, key);
             let level = proof.map_or(0, |proof| proof.level.get());
@@ -78,7 +79,15 @@ impl Collector for ChainMonitorMetrics {
         encode("denunciations", help, &denounced)?;
 
         let help = "Attestations that the chain counts as missed; only the leader counts";
-        encode("missed_attestations", help, &chain_monitor.shared.missed.0)?;
+        encode(
+            "missed_attestations",
+            help,
+            &chain_monitor.shared.missed_attestations.0,
+        )?;
+
+        let help =
+            "Blocks that were due in round 0 and went to another baker; only the leader counts";
+        encode("missed_blocks", help, &chain_monitor.shared.missed_blocks.0)?;
 
         let help = "1 if this node is the leader and cannot detect other signers";
         let unmonitored = ConstGauge::new(i64::from(chain_monitor.unmonitored_reason().is_some()));

@@ -1,9 +1,5 @@
-//! Detects missed attestations, and finds their levels.
-//!
-//! Octez's default access list hides attestation rights, so we watch the delegate's count of missed
-//! levels instead. Block `n + 1` increments it if the delegate had rights at level `n` and its
-//! attestation is absent. A delegate without rights therefore never raises a false alarm, and a
-//! lagging octez-node only delays the report.
+//! Tracks the missed attestations of an active key, from its delegate's
+//! [count](super::participation).
 //!
 //! The results go into the key's [tally](Tally). Misses during the
 //! [observation period](rules::change::OBSERVATION_LEVELS) are intended.
@@ -29,15 +25,13 @@
 use std::time::Duration;
 
 use status::RecentMisses;
-use tezos::{Level, PublicKeyHash};
+use tezos::Level;
 use tokio::time::Instant;
 
-use super::poll::{FINALITY_DEPTH, KeyActivity};
+use super::activity::KeyActivity;
+use super::blocks::FINALITY_DEPTH;
+use super::participation::{Misses, Participation, Unusable};
 use crate::hello::tally::Tally;
-use crate::octez_node::OctezNode;
-
-/// How many blocks to search for new misses. This covers a minute on Mainnet.
-const SEARCH_DEPTH: usize = 12;
 
 /// How many polling intervals a key must be quiet before an extra check. This is just under two, so
 /// that timer jitter can't postpone the check by a whole tick.
@@ -86,32 +80,38 @@ impl MissTracker {
         !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(QUIET_INTERVALS)
     }
 
-    /// Updates the tally's misses, and returns the number of new ones that weren't intended.
+    /// Updates the tally's misses, and returns the new ones. Their count omits intended misses.
     pub(super) async fn check(
         &mut self,
-        node: &OctezNode,
+        participation: &Participation<'_>,
         tally: &mut Tally,
         key: &KeyActivity,
         now_s: u64,
-    ) -> u32 {
+    ) -> Result<Misses, Unusable> {
         self.quiet_since = Instant::now();
 
-        let Some(delegate) = active_delegate(tally, key) else {
+        // The count carries over from when the key was inactive, unless it was another baker's.
+        if let Some(previous) = tally.baker_misses.take()
+            && previous.baker != participation.baker
+        {
             tally.missed = None;
-            tally.recent_misses = RecentMisses::default();
-            return 0;
-        };
-
-        let new_misses = refresh_misses(node, delegate, tally, key, now_s).await;
-        self.has_failed = new_misses.is_none();
-        // These misses are intended. The tally has absorbed them, so they won't look new later.
-        if self.may_be_observation_period {
-            return 0;
+        }
+        // Don't catch up on the levels that the key was meant to skip.
+        if tally.missed.is_none() && tally.misses_counted_below.is_some() {
+            tally.misses_counted_below = tally.misses_counted_below.max(key.first_level);
         }
 
-        let new_misses = new_misses.unwrap_or(0);
-        self.missed_this_minute = self.missed_this_minute.saturating_add(new_misses);
-        new_misses
+        let result = participation.refresh(tally, now_s).await;
+        self.has_failed = result.is_err();
+        let mut misses = result?;
+        record_levels(tally, key, &misses);
+
+        // The tally has absorbed the intended misses, so they won't look new later.
+        if self.may_be_observation_period {
+            misses.count = 0;
+        }
+        self.missed_this_minute = self.missed_this_minute.saturating_add(misses.count);
+        Ok(misses)
     }
 
     /// Hands the misses since the last regular poll to the tally, which judges whole minutes.
@@ -120,107 +120,43 @@ impl MissTracker {
     }
 }
 
-/// Returns the delegate for which this key is the active consensus key. The chain counts misses per
-/// delegate, so they say nothing about its other keys.
-fn active_delegate(tally: &Tally, key: &KeyActivity) -> Option<PublicKeyHash> {
-    if !key.is_expected_to_bake {
-        return None;
-    }
-    if let Some(registration) = &tally.registration
-        && !registration.signs_with(key.hash)
-    {
-        return None;
-    }
-    tally.delegate_address
-}
-
-/// Returns the number of new misses, or `None` if octez-node gave no usable response.
-async fn refresh_misses(
-    node: &OctezNode,
-    delegate: PublicKeyHash,
-    tally: &mut Tally,
-    key: &KeyActivity,
-    now_s: u64,
-) -> Option<u32> {
-    let count = node.missed_levels(delegate).await.ok()?;
-
-    // The count also changes with a new cycle, or if our octez-node lags behind the last leader's.
-    if tally.missed.is_some_and(|missed| missed.levels != count) {
-        let position = node.cycle_position().await.ok()?;
-        let is_current = tally.set_head(position.level, now_s);
-        // `set_head` rejects a head below the tally's, because the count is then stale too.
-        if !is_current {
-            return None;
-        }
-        tally.set_cycle(position.cycle, position.cycle_start());
-    }
+fn record_levels(tally: &mut Tally, key: &KeyActivity, misses: &Misses) {
+    let recent = &mut tally.recent_misses;
 
     // A miss above the head came from a bogus response, and no signature would ever resolve it.
-    let head = tally.head?;
-    if tally.recent_misses.newest() > Some(head) {
-        tally.recent_misses = RecentMisses::default();
+    if recent.newest() > tally.head {
+        *recent = RecentMisses::default();
     }
-    tally.recent_misses.tracked_since.get_or_insert(head);
-
-    let new_misses = tally.set_missed(count, now_s);
-    if new_misses == 0 {
-        return Some(0);
+    recent.tracked_since = recent.tracked_since.or(tally.head);
+    if misses.count == 0 {
+        return;
     }
 
-    let previous_count = count.saturating_sub(new_misses);
-    let mut levels = locate_misses(node, delegate, head, previous_count).await;
     // A partial search counts as exact, because it finds the newest misses first, and the status
     // compares the newest miss with the key's last attestation. Older misses remain in the count,
     // but their levels go unlisted.
-    let is_exact = !levels.is_empty();
+    let is_exact = !misses.levels.is_empty();
     if !is_exact {
         // The misses could be at any earlier level, so we can no longer vouch for those.
-        tally.recent_misses.tracked_since = Some(head);
+        recent.tracked_since = tally.head;
     }
 
     // Drop the observation period only now, so that its misses don't look like a failed search.
-    levels.retain(|level| key.first_level.is_none_or(|first| *level >= first));
-    tally.recent_misses.record(levels, is_exact);
-    Some(new_misses)
-}
-
-/// Walks back from the head until the count is down to `known`, and returns the missed levels. The
-/// oldest are left out if they lie beyond `SEARCH_DEPTH`, or if octez-node doesn't serve a block.
-async fn locate_misses(
-    node: &OctezNode,
-    delegate: PublicKeyHash,
-    head: Level,
-    known: u32,
-) -> Vec<Level> {
-    let mut missed = Vec::new();
-    let mut next_count = None;
-    for level in (0..=head.get())
-        .rev()
-        .take(SEARCH_DEPTH)
-        .filter_map(Level::new)
-    {
-        let Ok(count) = node.missed_levels_at(delegate, level).await else {
-            break;
-        };
-
-        // `next_count` is the count at `level + 1`, the block that records a miss at `level`.
-        if next_count.is_some_and(|next_count| next_count > count) {
-            missed.push(level);
-        }
-        if count <= known {
-            break;
-        }
-        next_count = Some(count);
-    }
-    missed
+    let levels = misses.levels.iter().copied();
+    recent.record(
+        levels.filter(|level| !key.was_meant_to_skip(*level)),
+        is_exact,
+    );
 }
 
 #[cfg(test)]
 mod tests {
+    use raft_store::state_machine::GrantHistory;
     use test_kit::octez_node::MockOctezNode;
-    use tezos::ChainId;
+    use tezos::{ChainId, PublicKeyHash};
 
     use super::*;
+    use crate::octez_node::OctezNode;
 
     #[tokio::test]
     async fn tracking_restarts_when_a_miss_is_too_old_to_locate() {
@@ -233,24 +169,26 @@ mod tests {
             is_expected_to_bake: true,
             first_level: None,
             highest_level: None,
-            attestations: Vec::new(),
-            blocks: Vec::new(),
+            attestations: GrantHistory::default(),
+            blocks: GrantHistory::default(),
         };
 
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        tally.head = Level::new(100);
-        assert_eq!(
-            refresh_misses(&node, hash, &mut tally, &key, 0).await,
-            Some(0)
-        );
+        tally.set_cycle(0, 0);
+        let participation = Participation {
+            node: &node,
+            baker: hash,
+        };
+        let mut tracker = MissTracker::new();
+
+        let misses = tracker.check(&participation, &mut tally, &key, 0).await;
+        assert_eq!(misses.unwrap().count, 0);
         assert_eq!(tally.recent_misses.tracked_since, Level::new(100));
 
         chain.facts().missed_at.push(105);
         chain.facts().level = 150;
-        assert_eq!(
-            refresh_misses(&node, hash, &mut tally, &key, 300).await,
-            Some(1)
-        );
+        let misses = tracker.check(&participation, &mut tally, &key, 300).await;
+        assert_eq!(misses.unwrap().count, 1);
         assert_eq!(tally.recent_misses.tracked_since, Level::new(150));
     }
 }

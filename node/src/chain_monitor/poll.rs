@@ -10,15 +10,10 @@ use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
 use tokio::sync::{Mutex, OnceCell};
 
+use super::activity::KeyActivity;
 use crate::hello::tally::{LevelCounter, Tally};
 use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::{Attesters, CyclePosition};
-
-/// A block is final once this many blocks follow it.
-pub(super) const FINALITY_DEPTH: u32 = 2;
-
-/// The maximum number of block lookups per key and poll.
-const BLOCK_LOOKUPS_MAX: usize = 20;
 
 /// How long to wait before retrying an RPC that is expensive or usually blocked.
 const RETRY_MINUTES: u32 = 60;
@@ -26,26 +21,12 @@ const RETRY_MINUTES: u32 = 60;
 /// How often to refresh the delegate's registration and upcoming protocols.
 const REFRESH_MINUTES: u32 = 5;
 
-/// What the replicated state says about a key.
-pub(super) struct KeyActivity {
-    pub(super) hash: PublicKeyHash,
-    /// Whether the key is enabled and isn't a companion key.
-    pub(super) is_expected_to_bake: bool,
-    pub(super) first_level: Option<Level>,
-    /// The last attested level, or the highest watermark of a key that has never attested.
-    pub(super) highest_level: Option<Level>,
-    /// Recently attested levels.
-    pub(super) attestations: Vec<Level>,
-    /// The levels of recently signed blocks.
-    pub(super) blocks: Vec<Level>,
-}
-
 /// The responses and retry timers that a leader keeps for one key during one cycle.
 #[derive(Default)]
 pub(super) struct CycleCache {
     cycle: u32,
     has_delegate: bool,
-    baking_rights: Option<BTreeSet<Level>>,
+    pub(super) baking_rights: Option<BTreeSet<Level>>,
     minutes_to_delegate_search: u32,
     minutes_to_rights_retry: u32,
     minutes_to_refresh: u32,
@@ -94,20 +75,13 @@ struct ScheduledProtocols {
 }
 
 impl Poll<'_> {
-    /// Updates a tally. Returns false if octez-node lags behind what the tally already reflects.
+    /// Refreshes what is known about a key's delegate and its rights.
     pub(super) async fn update(
         &self,
         tally: &mut Tally,
         key: &KeyActivity,
         cache: &mut CycleCache,
-    ) -> bool {
-        let is_current = tally.set_head(self.position.level, self.now_s);
-        if !is_current {
-            return false;
-        }
-        let cycle = self.position.cycle;
-        tally.set_cycle(cycle, self.position.cycle_start());
-
+    ) {
         // Include disabled keys, because a denunciation can follow the discovery of another signer.
         if let Some(delegate) = tally.delegate_address
             && let Ok(count) = self.node.denunciations(delegate).await
@@ -115,10 +89,10 @@ impl Poll<'_> {
             tally.denunciations = count;
         }
         if !key.is_expected_to_bake {
-            return true;
+            return;
         }
 
-        cache.start_minute(cycle);
+        cache.start_minute(self.position.cycle);
 
         // The delegate is looked up anew in each cycle, when consensus keys can change. The tally
         // keeps the previous answer until that succeeds.
@@ -128,7 +102,7 @@ impl Poll<'_> {
             tally.delegate_address = Some(delegate);
             cache.has_delegate = true;
         }
-        self.count_blocks(tally, key, cache).await;
+        self.refresh_rights(tally, key, cache).await;
 
         let is_due = cache.minutes_to_refresh == 0;
         if is_due {
@@ -141,7 +115,6 @@ impl Poll<'_> {
                 tally.activation_level = self.activation_level(tally, key.hash).await;
             }
         }
-        true
     }
 
     async fn scheduled_protocols(&self) -> ScheduledProtocols {
@@ -199,8 +172,15 @@ impl Poll<'_> {
             keys: Vec::new(),
             is_deactivated: false,
         });
-        if let Ok(keys) = keys {
-            delegate.keys = keys;
+        match keys {
+            Ok(keys) => {
+                delegate.keys = keys;
+                tally.delegate_keys_error = None;
+            }
+            Err(error) if error.is_unreadable => {
+                tally.delegate_keys_error = Some(error.to_string());
+            }
+            Err(_) => {}
         }
         if let Ok(is_deactivated) = is_deactivated {
             delegate.is_deactivated = is_deactivated;
@@ -252,6 +232,7 @@ impl Poll<'_> {
         // An attestation is included in the following block, whose metadata names the delegate.
         let block = key
             .attestations
+            .levels()
             .iter()
             .filter_map(|level| level.next())
             .filter(|block| *block <= self.position.level)
@@ -265,49 +246,19 @@ impl Poll<'_> {
         blocks.get(&block)?.as_ref()?.delegate_of(key.hash)
     }
 
-    /// Checks who baked each newly final block that this key signed or had the right to bake.
-    ///
-    /// Signing a block doesn't mean that the chain adopted it, so only final blocks are counted.
-    /// Without the rights, we can still confirm the blocks that the key signed, but can't tell how
-    /// many it missed, and `blocks_missed` is `None`.
-    async fn count_blocks(&self, tally: &mut Tally, key: &KeyActivity, cache: &mut CycleCache) {
+    /// Without the rights, we can't tell how many blocks were due, and `blocks_missed` is `None`.
+    async fn refresh_rights(&self, tally: &mut Tally, key: &KeyActivity, cache: &mut CycleCache) {
         if cache.baking_rights.is_none() && cache.minutes_to_rights_retry == 0 {
             cache.baking_rights = self.node.baking_rights(key.hash, cache.cycle).await.ok();
             cache.minutes_to_rights_retry = RETRY_MINUTES;
         }
 
-        let rights = cache.baking_rights.as_ref();
-        if rights.is_none() {
+        if cache.baking_rights.is_none() {
             tally.blocks_missed = None;
         } else if tally.blocks_missed.is_none() {
             // The rights have just become available, so recount the cycle against them.
             tally.blocks = LevelCounter::starting_at(self.position.cycle_start());
             tally.blocks_missed = Some(0);
-        }
-
-        let uncounted =
-            tally.blocks.next..=self.position.level.get().saturating_sub(FINALITY_DEPTH);
-        let levels: BTreeSet<Level> = rights
-            .into_iter()
-            .flatten()
-            .chain(&key.blocks)
-            .copied()
-            .filter(|level| uncounted.contains(&level.get()))
-            .collect();
-
-        for level in levels.into_iter().take(BLOCK_LOOKUPS_MAX) {
-            let Ok(baker) = self.node.block_signer(level).await else {
-                // The block may have been pruned, so rely on our own record rather than get stuck.
-                tally
-                    .blocks
-                    .advance_past(level, key.blocks.contains(&level));
-                return;
-            };
-
-            tally.blocks.advance_past(level, baker == key.hash);
-            if baker != key.hash && rights.is_some_and(|rights| rights.contains(&level)) {
-                tally.blocks_missed = tally.blocks_missed.map(|count| count.saturating_add(1));
-            }
         }
     }
 }

@@ -159,13 +159,7 @@ impl ChainMonitor {
             reason.get_or_insert_with(|| "the octez-node is not synced".to_owned());
         }
 
-        let previous =
-            std::mem::replace(&mut *self.shared.unmonitored_reason.lock(), reason.clone());
-        if previous.is_none()
-            && let Some(reason) = reason
-        {
-            tracing::warn!("cannot detect other signers: {reason}");
-        }
+        *self.shared.unmonitored_reason.lock() = reason;
     }
 
     /// Disables a key if `find_proof` returns a message that only another signer can have signed.

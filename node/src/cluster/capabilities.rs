@@ -39,6 +39,8 @@ pub struct Capabilities {
     /// Whether its data directory is damaged, so that it won't start again.
     pub is_damaged: bool,
     pub disk: DiskHealth,
+    /// Whether its disk is full or almost full, which `disk` hides if it is also slow.
+    pub is_low_on_space: bool,
     pub power: Power,
     /// The voters that can reach it.
     pub reachable_from: BTreeSet<NodeId>,
@@ -63,6 +65,7 @@ impl Capabilities {
     /// [boot](raft_store::hello::Boot) is no longer trusted.
     pub(crate) fn from_peer(peer: &PeerState) -> Option<Self> {
         let hello = peer.hello.as_ref()?;
+        let diagnostics = peer.extensions.diagnostics.as_ref();
         Some(Self {
             can_sign: hello.can_sign.clone(),
             shares: peer.extensions.shares.clone(),
@@ -71,12 +74,9 @@ impl Capabilities {
             deterministic_keys: peer.extensions.deterministic_keys.clone(),
             is_voting_only: peer.extensions.is_voting_only,
             draining: hello.draining,
-            is_damaged: peer
-                .extensions
-                .diagnostics
-                .as_ref()
-                .is_some_and(NodeDiagnostics::has_damaged_data),
+            is_damaged: diagnostics.is_some_and(NodeDiagnostics::has_damaged_data),
             disk: hello.disk,
+            is_low_on_space: diagnostics.is_some_and(|diagnostics| diagnostics.is_low_on_space),
             power: hello.power,
             // This depends on the other voters' hellos, so `View::live_voters` fills it in.
             reachable_from: BTreeSet::new(),

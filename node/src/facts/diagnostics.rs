@@ -211,6 +211,7 @@ impl Observer {
             .map(|(key, record)| (key, record.splits.newest))
             .collect();
         let old_node_names = self.old_node_names();
+        let is_low_on_space = self.cluster.capabilities().is_low_on_space;
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
@@ -244,6 +245,7 @@ impl Observer {
             rejections: recent.rejections(),
             signing_latency: recent.signing_latency(),
             fsync_us: microseconds(view.last_fsync),
+            is_low_on_space,
             round_trips_ms: measured_peers
                 .clone()
                 .map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt())))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateRef;
 use rules::state::{Chains, EnrolledKey};
-use status::{Delegate, KeyFacts};
+use status::{BakerMisses, Delegate, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
@@ -91,20 +91,41 @@ impl Sources<'_> {
                 .unwrap_or_default(),
             last_miss_age_s: tally.map(|tally| self.age_s(tally.missed_after_s)),
             miss_streak: tally.map_or(0, |tally| tally.miss_streak.count),
+            has_lost_miss_count: tally.is_some_and(|tally| self.has_lost_miss_count(tally)),
+            baker_misses: tally.and_then(|tally| self.baker_misses(tally)),
+            lost_blocks: tally
+                .and_then(|tally| tally.lost_blocks.clone())
+                .map(|(lost, found_at_s)| (lost, self.age_s(found_at_s))),
             denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
                 .other_signer_proof(hash, key)
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
             delegate: tally.and_then(|tally| self.delegate(tally)),
+            delegate_keys_error: tally.and_then(|tally| tally.delegate_keys_error.clone()),
             unlisted_by: tally.and_then(|tally| tally.unlisted_by),
             activation_level: tally.and_then(|tally| tally.activation_level),
             upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
         }
     }
 
+    /// Returns the count of misses if it is recent, and if this key is responsible for them.
     fn current_misses(&self, tally: &Tally) -> Option<MissedAttestations> {
-        tally.missed.filter(|missed| self.is_current(missed.at_s))
+        tally
+            .missed
+            .filter(|missed| self.is_current(missed.at_s) && tally.baker_misses.is_none())
+    }
+
+    fn baker_misses(&self, tally: &Tally) -> Option<BakerMisses> {
+        let counted_at_s = tally.missed?.at_s;
+        tally.baker_misses.filter(|_| self.is_current(counted_at_s))
+    }
+
+    fn has_lost_miss_count(&self, tally: &Tally) -> bool {
+        let lags_behind_head = |missed: MissedAttestations| {
+            tally.head_at_s.saturating_sub(missed.at_s) > self.stale_after_s
+        };
+        self.is_current(tally.head_at_s) && tally.missed.is_some_and(lags_behind_head)
     }
 
     fn miss_check_age_s(&self, tally: &Tally) -> Option<u64> {

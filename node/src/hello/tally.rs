@@ -5,7 +5,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::{Delegate, RecentMisses};
+use status::{BakerMisses, Delegate, LostBlocks, RecentMisses};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -72,6 +72,22 @@ pub(crate) struct Tally {
     /// neither send nor keep this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) activation_level: Option<Level>,
+    /// Missed attestations below this level are accounted for. Versions up to 0.9.0 neither send nor
+    /// keep this field or the following ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) misses_counted_below: Option<Level>,
+    /// Set while `missed` describes a baker that this key isn't signing for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) baker_misses: Option<BakerMisses>,
+    /// The last level whose block was looked up. Unlike `blocks`, it outlasts the cycle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_judged_block: Option<Level>,
+    /// The lost blocks, and when the last one was found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_blocks: Option<(LostBlocks, u64)>,
+    /// Why octez-node's list of the delegate's keys couldn't be understood.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) delegate_keys_error: Option<String>,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -122,6 +138,15 @@ impl LevelCounter {
         }
     }
 
+    /// Corrects the count for a period that turns out to have ended at `last`, by taking back the
+    /// `recent` levels after it.
+    pub(crate) fn end_at(&mut self, last: u32, recent: &[Level]) {
+        self.add(recent);
+        for _ in recent.iter().filter(|level| level.get() > last) {
+            self.count = self.count.saturating_sub(1);
+        }
+    }
+
     /// Advances past `level` if it hasn't been seen yet, and counts it if `should_count` is set.
     pub(crate) fn advance_past(&mut self, level: Level, should_count: bool) {
         if level.get() >= self.next {
@@ -154,7 +179,17 @@ impl Tally {
             upcoming_protocol: None,
             recent_misses: RecentMisses::default(),
             is_stalled: false,
+            misses_counted_below: None,
+            baker_misses: None,
+            last_judged_block: None,
+            lost_blocks: None,
+            delegate_keys_error: None,
         }
+    }
+
+    /// Returns the key's delegate, or else the baker that has yet to register the key.
+    pub(crate) fn baker(&self) -> Option<PublicKeyHash> {
+        self.delegate_address.or(self.unlisted_by)
     }
 
     /// Resets the counts at midnight UTC. A tally that counts by cycle falls back to dates only
@@ -205,26 +240,21 @@ impl Tally {
         self.attestations = LevelCounter::starting_at(first_level);
         self.blocks = LevelCounter::starting_at(first_level);
         self.blocks_missed = None;
-        // The chain's count restarts with the cycle. With `None` instead of zero, `set_missed`
-        // would take the cycle's first misses for a baseline.
+        // The chain's count restarts with the cycle. With `None` instead of zero, the cycle's first
+        // misses could be taken for a baseline.
         if let Some(missed) = &mut self.missed {
             missed.levels = 0;
         }
     }
 
-    /// Records the chain's total of missed attestations, and returns the increase since the last
-    /// call. The first total is only a baseline, because its misses could be from any time in the
-    /// cycle.
-    pub(crate) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
-        let previous = self.missed.replace(MissedAttestations { levels, at_s });
-        let Some(previous) = previous else {
-            return 0;
-        };
-
-        if levels > previous.levels {
+    /// Records the chain's total of missed attestations. The first total doesn't date a miss,
+    /// because its misses could be from any time in the cycle.
+    pub(crate) const fn set_missed(&mut self, levels: u32, at_s: u64) {
+        if let Some(previous) = self.missed.replace(MissedAttestations { levels, at_s })
+            && levels > previous.levels
+        {
             self.missed_after_s = previous.at_s;
         }
-        levels.saturating_sub(previous.levels)
     }
 
     /// Updates the streak with the attestations that were missed in the past minute.
@@ -338,11 +368,13 @@ mod tests {
     fn only_misses_since_the_previous_poll_are_new() {
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);
         tally.set_cycle(7, 90);
-        assert_eq!(tally.set_missed(40, 60), 0);
-        assert_eq!((tally.set_missed(43, 120), tally.missed_after_s), (3, 60));
-        assert_eq!((tally.set_missed(43, 180), tally.missed_after_s), (0, 60));
+        for (levels, at_s, missed_after_s) in [(40, 60, 0), (43, 120, 60), (43, 180, 60)] {
+            tally.set_missed(levels, at_s);
+            assert_eq!(tally.missed_after_s, missed_after_s);
+        }
 
         tally.set_cycle(8, 100);
-        assert_eq!((tally.set_missed(2, 240), tally.missed_after_s), (2, 180));
+        tally.set_missed(2, 240);
+        assert_eq!(tally.missed_after_s, 180);
     }
 }

@@ -39,7 +39,7 @@ impl OctezNode {
             }
 
             let path = format!("/chains/main/blocks/head/context/delegates/{baker}/{name}");
-            let registered: Keys = self.get(&path).await?;
+            let registered: Keys = self.get(&path).await.map_err(suggest_upgrade)?;
             for key in registered.active.into_iter().chain(registered.pendings) {
                 let role = if key.pkh == baker {
                     KeyRole::Baker
@@ -57,4 +57,13 @@ impl OctezNode {
         }
         Ok(keys)
     }
+}
+
+fn suggest_upgrade(mut error: OctezError) -> OctezError {
+    if error.is_unreadable {
+        error.fix = "if your baker has registered a new type of key, upgrade Quorate before that \
+                     key becomes active"
+            .to_owned();
+    }
+    error
 }

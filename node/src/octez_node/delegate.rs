@@ -26,6 +26,11 @@ impl CyclePosition {
     pub(crate) fn cycle_start(self) -> u32 {
         self.level.get().saturating_sub(self.cycle_position)
     }
+
+    /// Returns whether the head is the last block of its cycle.
+    pub(crate) const fn ends_cycle(self, cycle_length: u32) -> bool {
+        self.cycle_position.saturating_add(1) == cycle_length
+    }
 }
 
 #[derive(Deserialize)]
@@ -46,7 +51,8 @@ struct Right {
 #[derive(Deserialize)]
 struct Metadata {
     /// The key that signed the block. After round 0, another baker may have proposed the payload.
-    baker_consensus_key: PublicKeyHash,
+    /// This stays text, because other bakers can use types of keys that we don't know.
+    baker_consensus_key: String,
 }
 
 impl OctezNode {
@@ -101,10 +107,14 @@ impl OctezNode {
         Ok(rights.iter().map(|right| right.level).collect())
     }
 
-    /// Returns the key that has signed the block at a level.
-    pub(crate) async fn block_signer(&self, level: Level) -> Result<PublicKeyHash, OctezError> {
+    /// Returns whether a key has signed the block at a level.
+    pub(crate) async fn has_baked(
+        &self,
+        key: PublicKeyHash,
+        level: Level,
+    ) -> Result<bool, OctezError> {
         let path = format!("/chains/main/blocks/{level}/metadata");
-        Ok(self.get::<Metadata>(&path).await?.baker_consensus_key)
+        Ok(self.get::<Metadata>(&path).await?.baker_consensus_key == key.to_string())
     }
 
     pub(crate) async fn attesters(&self, block: Level) -> Result<Attesters, OctezError> {

@@ -12,6 +12,8 @@ pub struct OctezError {
     pub message: String,
     /// The HTTP status, if a response arrived but couldn't be used.
     pub status: Option<u16>,
+    /// Whether the RPC succeeded and its whole response arrived, but couldn't be understood.
+    pub(crate) is_unreadable: bool,
     pub(super) fix: String,
     /// Set if this chain's head is unavailable, in which case the operator can supply a level.
     pub(super) unavailable_chain: Option<ChainId>,
@@ -22,9 +24,15 @@ impl OctezError {
         Self {
             message: tezos::sanitize::single_line(diagnosis),
             status: None,
+            is_unreadable: false,
             fix: fix.into(),
             unavailable_chain: None,
         }
+    }
+
+    /// Returns whether octez-node failed, as opposed to giving an answer that a retry won't change.
+    pub(crate) const fn may_be_transient(&self) -> bool {
+        !self.is_unreadable && !matches!(self.status, Some(400..500))
     }
 
     /// Converts the error for a command whose `option` accepts a level in place of the head.

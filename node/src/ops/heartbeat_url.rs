@@ -6,28 +6,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use status::AlertState;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::config::HeartbeatUrl;
-use crate::facts::{Observer, milliseconds};
+use crate::facts::Observer;
 use crate::http_client::{self, describe};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends pings whenever this node is the leader, until aborted.
-pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
+/// Sends pings whenever this node is the leader, until aborted. Each ping needs a fresh verdict
+/// from [`problem_watch`](super::problem_watch), so the pings stop if that task does.
+pub(crate) async fn send(
+    url: HeartbeatUrl,
+    observer: Arc<Observer>,
+    mut pause_reasons: watch::Receiver<Option<String>>,
+) {
     let times = &observer.config.times;
-    let mut alerts = AlertState::default();
     let mut sent_at: Option<Instant> = None;
     let mut is_paused = false;
 
-    loop {
-        sleep(times.witness_interval).await;
-
-        // Followers track problems too, so that a new leader knows how long they have lasted.
-        let pause_reason =
-            alerts.pause_reason(&observer.status(), milliseconds(observer.metrics.uptime()));
+    while pause_reasons.changed().await.is_ok() {
+        let pause_reason = pause_reasons.borrow_and_update().clone();
         if !observer.cluster.view().borrow().is_leader {
             observer.faults.set_setting_error("heartbeat_url", None);
             continue;

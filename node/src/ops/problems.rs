@@ -5,7 +5,7 @@ use std::sync::Weak;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use status::{Code, Severity, Status};
+use status::{Code, Status, severity_labels};
 
 use super::health::family;
 use crate::facts::Observer;
@@ -60,17 +60,11 @@ fn encode_problems(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt:
     family(encoder, "problem", help, samples)
 }
 
-/// The label is named as in the JSON output, because alerting rules set their own `severity`.
 fn encode_severities(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt::Result {
-    let problems = status.problems();
-    let samples = Severity::ALL.into_iter().map(|severity| {
-        let is_present = problems.iter().any(|problem| problem.severity == severity);
-        (
-            vec![("cost", severity.name().to_owned())],
-            i64::from(is_present),
-        )
-    });
+    let samples = severity_labels(status)
+        .into_iter()
+        .map(|labels| (labels, 1_i64));
 
-    let help = "1 while `quorate status` lists a problem with this severity";
+    let help = "1 for each problem that `quorate status` lists, with its severity and alert topic";
     family(encoder, "problem_severity", help, samples)
 }

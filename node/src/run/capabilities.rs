@@ -127,6 +127,7 @@ fn collect_capabilities(
         // The only voter keeps serving until another one takes its place.
         draining: draining || (view.is_leaving() && view.voters.len() > 1),
         disk,
+        is_low_on_space: matches!(disk, DiskHealth::AlmostFull | DiskHealth::Full),
         is_voting_only: keyring.is_voting_only(),
         ..Capabilities::default()
     };

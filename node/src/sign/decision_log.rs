@@ -26,8 +26,16 @@ pub(super) fn write(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
 }
 
 fn log_decision(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
-    let chain = context.consensus.map(|(chain, ..)| chain.to_string());
-    let level_round = context.consensus.map(|(.., level_round)| level_round);
+    // A request can fail before it is decoded, and operators search for it by its level.
+    let (chain, level_round) = match context.consensus {
+        Some((chain, _, level_round)) => Some((chain, level_round)),
+        None => context
+            .request
+            .decode_consensus()
+            .map(|message| (message.chain(), message.level_round())),
+    }
+    .unzip();
+    let chain = chain.map(|chain| chain.to_string());
 
     tracing::info!(
         target: "quorate::decision",

@@ -199,12 +199,8 @@ fn consensus_kind(request: &SignerRequest) -> Option<Kind> {
 /// Reads a consensus message's type and level from its bytes. The request context can't supply
 /// them, because a follower forwards messages without decoding them.
 fn decode_kind_and_level(request: &SignerRequest) -> Option<(Kind, Level)> {
-    match SignableMessage::decode(request.key().curve(), request.bytes().to_vec()) {
-        Ok(SignableMessage::Consensus(message)) => {
-            Some((message.kind(), message.level_round().level))
-        }
-        Ok(SignableMessage::Operation(_)) | Err(_) => None,
-    }
+    let message = request.decode_consensus()?;
+    Some((message.kind(), message.level_round().level))
 }
 
 #[cfg(test)]

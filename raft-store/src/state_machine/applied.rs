@@ -6,13 +6,11 @@ use std::sync::{RwLock, RwLockWriteGuard};
 
 use rules::command::{ApplyOutcome, Proposal};
 use rules::state::State;
-use tezos::{ChainId, Kind, Level, PublicKeyHash};
+use tezos::{ChainId, Kind, PublicKeyHash};
 
+use super::grant_history::GrantHistory;
 use super::state_hash::StateHash;
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
-
-/// How many granted levels are remembered per high watermark: about 25 minutes on Mainnet.
-pub const GRANTED_LEVELS_MAX: u16 = 256;
 
 /// How many past state hashes are kept for comparison with peers that lag behind this node.
 const RECENT_HASHES_MAX: usize = 4096;
@@ -27,27 +25,30 @@ pub(super) struct Applied {
     pub(super) recent_hashes: VecDeque<(u64, StateHash)>,
     pub(super) last: Option<LogId>,
     pub(super) membership: StoredMembership,
-    pub(super) grants: BTreeMap<(PublicKeyHash, ChainId, Kind), RecentGrants>,
-}
-
-/// The recent history of one high watermark, for status reports. Snapshots don't include it.
-#[derive(Clone, Debug, Default)]
-pub(super) struct RecentGrants {
-    /// When the latest grant was proposed, in Unix seconds on the leader's clock.
-    pub(super) at_s: u64,
-    /// The granted levels, oldest first and without duplicates.
-    pub(super) levels: VecDeque<Level>,
+    pub(super) grants: BTreeMap<(PublicKeyHash, ChainId, Kind), GrantHistory>,
 }
 
 impl Applied {
     pub(super) fn from_snapshot(meta: &SnapshotMeta, state: State, hash: StateHash) -> Self {
-        Self {
+        let mut applied = Self {
             state,
             hash,
             recent_hashes: VecDeque::new(),
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
             grants: BTreeMap::new(),
+        };
+        applied.restart_grant_histories();
+        applied
+    }
+
+    /// Makes each history begin at its current high watermark.
+    pub(super) fn restart_grant_histories(&mut self) {
+        for (hash, key) in &self.state.keys {
+            for (&(chain, kind), watermark) in &key.watermarks {
+                let history = self.grants.entry((*hash, chain, kind)).or_default();
+                history.restart(watermark.level_round.level);
+            }
         }
     }
 
@@ -70,16 +71,8 @@ impl Applied {
         }
 
         let watermark = (advance.key, advance.chain, advance.kind);
-        let grants = self.grants.entry(watermark).or_default();
-        grants.at_s = proposal.at_s;
-
-        let level = advance.level_round.level;
-        if grants.levels.back() != Some(&level) {
-            grants.levels.push_back(level);
-        }
-        if grants.levels.len() > GRANTED_LEVELS_MAX.into() {
-            grants.levels.pop_front();
-        }
+        let history = self.grants.entry(watermark).or_default();
+        history.record(advance.level_round, proposal.at_s);
     }
 }
 

@@ -10,6 +10,7 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::applied::Applied;
 use super::apply::apply_membership;
+use super::grant_history::GrantHistory;
 use super::rows;
 use super::state_hash::StateHash;
 use crate::database::Log;
@@ -76,16 +77,23 @@ impl StateRef<'_> {
     /// been no grant since the snapshot that this node loaded.
     #[must_use]
     pub fn granted_at_s(&self, key: PublicKeyHash, chain: ChainId, kind: Kind) -> Option<u64> {
-        Some(self.applied.grants.get(&(key, chain, kind))?.at_s)
+        self.applied.grants.get(&(key, chain, kind))?.at_s
     }
 
     /// Returns the most recent levels that were granted since this node started, oldest first.
     #[must_use]
     pub fn granted_levels(&self, key: PublicKeyHash, chain: ChainId, kind: Kind) -> Vec<Level> {
         match self.applied.grants.get(&(key, chain, kind)) {
-            Some(grants) => grants.levels.iter().copied().collect(),
+            Some(grants) => grants.levels(),
             None => Vec::new(),
         }
+    }
+
+    /// Returns a copy of a high watermark's history, which is empty if nothing was ever granted.
+    #[must_use]
+    pub fn grant_history(&self, key: PublicKeyHash, chain: ChainId, kind: Kind) -> GrantHistory {
+        let history = self.applied.grants.get(&(key, chain, kind));
+        history.cloned().unwrap_or_default()
     }
 
     pub fn hash(&self) -> StateHash {

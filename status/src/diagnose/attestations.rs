@@ -24,11 +24,11 @@ use crate::{
 };
 
 /// How long a baker can miss its rights before an alert fires. This leaves time for a restart.
-const ALERT_MINUTES: u64 = 5;
+pub(super) const ALERT_MINUTES: u64 = 5;
 /// The number of misses that is reported as a problem while the key is still signing.
-const WARNING_MISSES: u32 = 3;
+pub(super) const WARNING_MISSES: u32 = 3;
 /// The number of such misses that fires an alert. The tail end of an outage leaves fewer.
-const ALERT_MISSES: u32 = 15;
+pub(super) const ALERT_MISSES: u32 = 15;
 /// The number of attestations that must reach the chain to show that a late baker has recovered.
 const RECOVERY_ATTESTATIONS: usize = 3;
 /// How long one of Quorate's own failures remains the likely cause of recent misses.

@@ -135,7 +135,9 @@ fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
     let Lag { levels, key, .. } = lag;
     let diagnosis =
         format!("The baker with authorized key {baker} is {levels} levels behind on {key}");
-    let problem = Problem::new(Code::BakerBehind, Severity::Later, diagnosis).with_key(key);
+    let problem = Problem::new(Code::BakerBehind, Severity::Later, diagnosis)
+        .with_key(key)
+        .escalating();
 
     if !lag.is_consensus_key {
         return problem.with_fix(

@@ -142,6 +142,19 @@ pub(super) fn deactivated(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     Some(problem.with_command(fix, register))
 }
 
+/// This is as serious as a pending key that isn't enrolled, which is what it probably hides.
+pub(super) fn unreadable_keys(key: &KeyFacts) -> Option<Problem> {
+    let error = key.delegate_keys_error.as_ref().filter(|_| key.enabled)?;
+
+    let diagnosis = "Quorate cannot tell which keys your baker needs";
+    let problem = Problem::new(Code::NotWatched, Severity::Soon, diagnosis);
+    Some(
+        problem
+            .with_aspect("keys")
+            .with_fix(format!("The last attempt failed: {error}.")),
+    )
+}
+
 pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
     let (protocol, first) = key.upcoming_protocol.as_ref()?;
     if !key.enabled || is_known_protocol(protocol) {

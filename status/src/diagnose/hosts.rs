@@ -1,4 +1,7 @@
 //! Warns about the disk, network, power supply and clock of a node that is still working.
+//!
+//! Whatever gets worse when left alone is `Soon`. An operator may have accepted a slow disk or a
+//! distant node, so those never alert.
 
 use rules::health::{DiskHealth, Power};
 
@@ -7,7 +10,8 @@ use crate::{Code, Facts, NodeReport, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
     let name = &node.name;
-    let mut problems = Vec::from_iter(disk(node));
+    let mut problems = Vec::from_iter(full_disk(node));
+    problems.extend(slow_disk(node));
     problems.extend(
         facts
             .reachable_voters()
@@ -17,7 +21,7 @@ pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
     if matches!(node.power, Power::Battery | Power::LowBattery) {
         let diagnosis = format!("{name} is running on battery power");
         problems.push(
-            warning(Code::Battery, diagnosis)
+            Problem::new(Code::Battery, Severity::Soon, diagnosis)
                 .with_fix("Restore power before the battery runs out."),
         );
     }
@@ -28,29 +32,42 @@ pub(super) fn diagnose(facts: &Facts, node: &NodeReport) -> Vec<Problem> {
             duration(seconds)
         );
         problems.push(
-            warning(Code::Clock, diagnosis)
+            Problem::new(Code::Clock, Severity::Soon, diagnosis)
                 .with_command(format!("On {name}, run"), "timedatectl set-ntp true"),
         );
     }
+
     problems
+        .into_iter()
+        .map(|problem| problem.with_node(node.id))
+        .collect()
 }
 
-fn disk(node: &NodeReport) -> Option<Problem> {
+fn slow_disk(node: &NodeReport) -> Option<Problem> {
+    if node.facts.disk != DiskHealth::Slow {
+        return None;
+    }
+
+    let diagnosis = format!(
+        "The disk on {} is slow: recent fsyncs took more than half the heartbeat interval",
+        node.name
+    );
+    Some(
+        Problem::new(Code::DiskSlow, Severity::Later, diagnosis).with_fix(
+            "Use a faster disk, or raise heartbeat_ms and the timeouts that depend on it on \
+         every node.",
+        ),
+    )
+}
+
+fn full_disk(node: &NodeReport) -> Option<Problem> {
     let name = &node.name;
-    let state = match node.facts.disk {
-        DiskHealth::Healthy => return None,
-        DiskHealth::Slow => {
-            let diagnosis = format!(
-                "The disk on {name} is slow: recent fsyncs took more than half the heartbeat \
-                 interval"
-            );
-            return Some(warning(Code::DiskSlow, diagnosis).with_fix(
-                "Use a faster disk, or raise heartbeat_ms and the timeouts that depend on it on \
-                 every node.",
-            ));
+    let state = match (node.facts.disk, node.facts.diagnostics.is_low_on_space) {
+        (DiskHealth::Full, _) => "is full, so the node cannot be the leader",
+        (DiskHealth::AlmostFull, _) | (_, true) => {
+            "has less than 1 GiB free, or is running out of inodes"
         }
-        DiskHealth::AlmostFull => "has less than 1 GiB free, or is running out of inodes",
-        DiskHealth::Full => "is full, so the node cannot be the leader",
+        (DiskHealth::Healthy | DiskHealth::Slow, false) => return None,
     };
 
     let fix = format!(
@@ -58,8 +75,12 @@ fn disk(node: &NodeReport) -> Option<Problem> {
          {name}"
     );
     Some(
-        warning(Code::DiskFull, format!("The disk on {name} {state}"))
-            .with_command(fix, "df -h; df -i"),
+        Problem::new(
+            Code::DiskFull,
+            Severity::Soon,
+            format!("The disk on {name} {state}"),
+        )
+        .with_command(fix, "df -h; df -i"),
     )
 }
 
@@ -82,12 +103,10 @@ fn latency(node: &NodeReport, peer: &NodeReport) -> Option<Problem> {
         "The round trip from {} to {} takes {rtt_ms} ms, so requests can fail",
         node.name, peer.name
     );
-    Some(warning(Code::TooFar, diagnosis).with_fix(
-        "Quorate supports up to 300 ms. Check the link for congestion, or move one of \
+    Some(
+        Problem::new(Code::TooFar, Severity::Later, diagnosis).with_fix(
+            "Quorate supports up to 300 ms. Check the link for congestion, or move one of \
                  the nodes closer.",
-    ))
-}
-
-fn warning(code: Code, diagnosis: String) -> Problem {
-    Problem::new(code, Severity::Later, diagnosis)
+        ),
+    )
 }

@@ -6,7 +6,7 @@ use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
-use super::{attestations, delegate, lockout, migration, refusals, registration};
+use super::{attestations, delegate, lockout, losses, migration, refusals, registration};
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
@@ -55,8 +55,8 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
     problems.extend(needed);
     problems.extend(migration::diagnose(facts));
 
-    // Any problem so far could explain why nothing has been signed. The ones after this don't
-    // stop baking, so they are reported in addition to a key's root cause.
+    // Any problem so far could explain why nothing has been signed. The ones after this are
+    // independent of a key's root cause, so they are reported in addition to it.
     if problems.is_empty() {
         problems.extend(never_requested(facts, &keys));
     }
@@ -68,6 +68,8 @@ pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Proble
         keys.iter()
             .filter_map(|key| refusals::spending_attempt(facts, key)),
     );
+    problems.extend(keys.iter().flat_map(|key| losses::diagnose(facts, key)));
+    problems.extend(keys.iter().find_map(|key| delegate::unreadable_keys(key)));
     problems.extend(keys.iter().find_map(|key| delegate::unknown_protocol(key)));
     problems.extend(
         keys.iter()

@@ -8,22 +8,25 @@ use rules::state::KeyRole;
 
 use super::activation::activation_notice;
 use super::attestations::{Activity, THREE_LEVELS_S};
+use super::migration;
 use super::refusals::{REPEATED, ROUNDING_S, has_expired, is_resolved};
 use crate::{Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, RejectionStats, Severity};
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    // A key without rights has nothing to lose, and no signature would ever clear its alarm.
-    let signs_for_baker = key.is_expected_to_bake() || key.policy.role == KeyRole::Companion;
-    if !signs_for_baker || activation_notice(facts, key).is_some() {
-        return None;
-    }
-
     let requests = facts
         .rejections_from_anyone()
         .filter(|requests| requests.requested_key == key.hash)
         .filter(|requests| keep_failing_to_authenticate(facts, requests))
         .filter(|requests| is_corroborated(facts, key, requests))
         .min_by_key(|requests| requests.attribution)?;
+
+    // A key without rights has nothing to lose, and no signature would ever clear its alarm.
+    let signs_for_baker = key.is_expected_to_bake() || key.policy.role == KeyRole::Companion;
+    let is_waiting =
+        activation_notice(facts, key).is_some() || migration::diagnose(facts).is_some();
+    if !signs_for_baker || is_waiting {
+        return None;
+    }
 
     // The advice is safe whoever sent the requests, because the check uses the baker's own wallet.
     let diagnosis = format!(

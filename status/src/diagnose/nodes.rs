@@ -41,7 +41,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
             .filter(|node| node.status.is_in_target_membership())
         {
             match root_cause(facts, node, severity) {
-                Some(problem) => problems.push(problem),
+                Some(problem) => problems.push(problem.with_node(node.id)),
                 None if node.votes && !node.draining => healthy.push(node),
                 None => {}
             }

@@ -11,14 +11,18 @@ use crate::{Code, Facts, Fault, NodeReport, Problem, Severity, StuckReason, manu
 
 const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
 
+/// The settings that protect the baker, as opposed to conveniences such as `log.level`.
+const SAFEGUARDS: [&str; 4] = ["heartbeat_url", "octez_node", "power", "signer.tls"];
+
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = faults(facts);
 
-    let differences = differences(facts);
+    let mut differences = differences(facts);
     // If only some nodes have an octez-node, that difference is the problem to fix, whichever node
     // happens to lead.
-    if !differences.contains_key("octez_node") {
-        problems.extend(chain_not_monitored(facts));
+    match differences.get_mut("octez_node") {
+        Some(difference) => difference.escalates = facts.unmonitored_reason.is_some(),
+        None => problems.extend(chain_not_monitored(facts)),
     }
     problems.extend(differences.into_values());
 
@@ -70,17 +74,21 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
 
     match fault {
         Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Severity::Now),
-        Fault::Certificate { .. } => problem(Code::Certificate, Severity::Later),
+        Fault::Certificate { .. } => problem(Code::Certificate, Severity::Soon),
         Fault::Setting { name, .. } => {
             let fix = if name == "octez_node" {
                 "If your baker uses the same octez-node, it may have stopped too. Check that \
-                 octez-node is running and synced, and then that octez_node in node.toml has its \
-                 address. While an affected node is the leader, Quorate cannot detect other \
-                 signers or missed attestations."
+                 octez-node is running and synced, that octez_node in node.toml has its address, \
+                 and that the node's clock is synchronized. While an affected node is the leader, \
+                 Quorate cannot detect other signers or missed attestations."
             } else {
                 "Correct it in node.toml, or start the service that it refers to."
             };
-            problem(Code::Setting, Severity::Later).with_fix(fix)
+            let problem = problem(Code::Setting, Severity::Later).with_fix(fix);
+            match SAFEGUARDS.into_iter().find(|safeguard| safeguard == name) {
+                Some(safeguard) => problem.with_aspect(safeguard).escalating(),
+                None => problem,
+            }
         }
         Fault::OpenSigner { error } => {
             let diagnosis = format!("On {nodes}, a baker can bypass Quorate");
@@ -144,7 +152,8 @@ fn chain_not_monitored(facts: &Facts) -> Option<Problem> {
     if !is_unset_everywhere(facts, "octez_node") {
         return Some(
             Problem::new(Code::NotWatched, Severity::Later, diagnosis)
-                .with_fix("Check that the leader is up to date and can reach a synced octez-node."),
+                .with_fix("Check that the leader is up to date and can reach a synced octez-node.")
+                .escalating(),
         );
     }
     Some(

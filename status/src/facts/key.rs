@@ -6,7 +6,7 @@ use rules::state::{KeyRole, Policy};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use super::misses::RecentMisses;
+use super::misses::{BakerMisses, LostBlocks, RecentMisses};
 use crate::{OtherSignerProof, RejectionStats};
 
 /// An enrolled key. "Today" means the current cycle, or the UTC day if the cycle is unknown.
@@ -54,11 +54,19 @@ pub struct KeyFacts {
     pub last_miss_age_s: Option<u64>,
     /// The number of attestations missed since the key last had a clean run.
     pub miss_streak: u32,
+    /// Whether octez-node has stopped reporting the count of misses, although it reports its head.
+    pub has_lost_miss_count: bool,
+    /// The baker's current misses, if they are counted under this key although it isn't active.
+    pub baker_misses: Option<BakerMisses>,
+    /// The key's lost blocks, and how many seconds ago the last one was found.
+    pub lost_blocks: Option<(LostBlocks, u64)>,
     /// The number of pending denunciations of the key's delegate.
     pub denunciations: u32,
     /// Proof that another signer uses the key, and the proof's age in seconds.
     pub other_signer: Option<(OtherSignerProof, u64)>,
     pub delegate: Option<Delegate>,
+    /// Why octez-node's list of the delegate's keys couldn't be understood.
+    pub delegate_keys_error: Option<String>,
     /// The configured baker, if the chain doesn't list this key for it.
     pub unlisted_by: Option<PublicKeyHash>,
     /// The level at which a pending key becomes active, if it is known.

@@ -98,7 +98,11 @@ pub(crate) struct LevelHistory {
 
 impl LevelHistory {
     fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
-        let missed: BTreeSet<Level> = key.recent_misses.levels().collect();
+        let mut missed: BTreeSet<Level> = key.recent_misses.levels().collect();
+        if let Some((lost, _)) = &key.lost_blocks {
+            missed.extend(&lost.levels);
+        }
+
         let mut rejected = BTreeSet::<Level>::new();
         // A sighting is a level that the chain appears to have reached, and how many seconds ago.
         let mut sightings: Vec<_> = key
@@ -159,7 +163,7 @@ impl LevelHistory {
 pub(crate) enum LevelOutcome {
     Attested,
     Block,
-    /// The delegate had attestation rights, but its attestation isn't on the chain.
+    /// The delegate had rights, but its attestation or its block isn't on the chain.
     Missed,
     /// A request was refused or failed.
     Unsigned,

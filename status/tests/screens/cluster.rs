@@ -5,8 +5,9 @@ use rules::health::Power;
 use rules::member::Fingerprint;
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Attribution, Delegate, DelegateKey, Facts, KeyFacts, NodeDiagnostics, NodeFacts, NodeReport,
-    Reason, RecentMisses, RejectedRequest, RejectionStats, Role, SigningLatency,
+    Attribution, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks, NodeDiagnostics,
+    NodeFacts, NodeReport, Reason, RecentMisses, RejectedRequest, RejectionStats, Role,
+    SigningLatency,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -65,6 +66,10 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         recent_misses: RecentMisses::default(),
         last_miss_age_s: Some(5000),
         miss_streak: 0,
+        has_lost_miss_count: false,
+        baker_misses: None,
+        lost_blocks: None,
+        delegate_keys_error: None,
         denunciations: 0,
         other_signer: None,
         delegate: Some(Delegate {
@@ -260,4 +265,27 @@ pub(crate) fn two_bakers(key: &mut KeyFacts, behind: u32) {
         .map(|client| client.hash())
         .zip([HEAD, HEAD - behind].map(level))
         .collect();
+}
+
+/// Records that the key signed its last `count` blocks, and lost them `age_s` seconds ago.
+pub(crate) fn lose_blocks(key: &mut KeyFacts, count: u32, age_s: u64) {
+    key.baked_levels = (HEAD - 9 - count..HEAD - 9).map(level).collect();
+
+    let mut lost = LostBlocks::default();
+    for level in &key.baked_levels {
+        lost.record_loss(*level);
+    }
+    key.lost_blocks = Some((lost, age_s));
+}
+
+/// Records what the baker's other signer has missed in each of the last minutes.
+pub(crate) fn miss_elsewhere(facts: &mut Facts, minutes: &[u32]) {
+    let mut misses = BakerMisses::new(hash(5000));
+    for missed in minutes {
+        misses.record_minute(*missed);
+    }
+
+    let mut keys = facts.enrolled.values_mut();
+    let key = keys.find(|key| key.policy.role == KeyRole::Consensus);
+    key.unwrap().baker_misses = Some(misses);
 }

@@ -8,8 +8,10 @@
 )]
 
 mod advice;
+mod alerts;
 mod cluster;
 mod headlines;
+mod problem_log;
 mod rendering;
 mod situations;
 mod strangers;
@@ -46,6 +48,7 @@ fn snapshot(name: &str) -> String {
         "baker off for three levels"
         | "attestations refused"
         | "two dead nodes"
+        | "three blocks lost"
         | "silent levels" => format!("{text}\n"),
         _ => {
             let (top, _) = text.split_once("\nNODE ").unwrap_or((&text, ""));
@@ -151,6 +154,10 @@ fn green_has_no_problem_that_costs_rewards() {
 #[test]
 fn every_paging_alert_also_suspends_monitoring_pings() {
     let pages = [
+        (
+            "QuorateUrgentProblem",
+            "old signer fails during a migration",
+        ),
         ("QuorateNoLeader", "two dead nodes"),
         ("QuorateOtherSigner", "other signer"),
         ("QuorateRival", "rival"),

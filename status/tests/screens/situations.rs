@@ -11,8 +11,8 @@ use status::{
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::cluster::{
-    HEAD, dead, degraded, hash, healthy, key, level, past_outage, refuse, silent, the_key,
-    two_bakers, without_rights,
+    HEAD, dead, degraded, hash, healthy, key, level, lose_blocks, miss_elsewhere, past_outage,
+    refuse, silent, the_key, two_bakers, without_rights,
 };
 
 const KIND_REFUSAL: &str =
@@ -368,6 +368,19 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         the_key(facts).miss_streak = 90
     }),
     ("a few missed", |facts| the_key(facts).miss_streak = 4),
+    ("one block lost", |facts| lose_blocks(the_key(facts), 1, 60)),
+    ("three blocks lost", |facts| {
+        lose_blocks(the_key(facts), 3, 60)
+    }),
+    ("three blocks lost yesterday", |facts| {
+        lose_blocks(the_key(facts), 3, 86_400)
+    }),
+    ("count of misses blocked", |facts| {
+        the_key(facts).has_lost_miss_count = true
+    }),
+    ("next key of an unknown type", |facts| {
+        the_key(facts).delegate_keys_error = Some("unexpected response".to_owned())
+    }),
     ("outage has just ended", |facts| {
         past_outage(the_key(facts), 43, 2)
     }),
@@ -398,6 +411,18 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("migration after the registration", |facts| {
         migrate(facts, 2)
+    }),
+    ("baker restarts during a migration", |facts| {
+        migrate(facts, 0);
+        miss_elsewhere(facts, &[4, 10, 10, 10, 6])
+    }),
+    ("occasional misses during a migration", |facts| {
+        migrate(facts, 2);
+        miss_elsewhere(facts, &[0, 0, 0, 2].repeat(100))
+    }),
+    ("old signer fails during a migration", |facts| {
+        migrate(facts, 2);
+        miss_elsewhere(facts, &[10; 6])
     }),
     ("migration without a load balancer", |facts| {
         migrate(facts, 2);
@@ -523,6 +548,13 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.nodes[0].facts.disk = DiskHealth::Slow;
         facts.nodes[2].facts.disk = DiskHealth::AlmostFull;
     }),
+    ("slow disk", |facts| {
+        facts.nodes[0].facts.disk = DiskHealth::Slow
+    }),
+    ("slow disk fills up", |facts| {
+        facts.nodes[0].facts.disk = DiskHealth::Slow;
+        facts.nodes[0].facts.diagnostics.is_low_on_space = true;
+    }),
     ("far node", |facts| {
         facts.nodes[0].facts.diagnostics.high_latency_peers = [NodeId(3)].into();
         facts.nodes[2].facts.diagnostics.high_latency_peers = [NodeId(1)].into();
@@ -545,6 +577,14 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             node.facts.diagnostics.faults.push(fault.clone());
         }
         facts.unmonitored_reason = Some("the octez-node is not synced".to_owned());
+    }),
+    ("octez-node without a mempool", |facts| {
+        facts.unmonitored_reason = Some("the mempool is empty".to_owned())
+    }),
+    ("only the leader has no octez-node", |facts| {
+        let settings = &mut facts.nodes[0].facts.diagnostics.settings;
+        settings.insert("octez_node".to_owned(), String::new());
+        facts.unmonitored_reason = Some("the leader has none".to_owned())
     }),
     ("no octez-node", |facts| {
         set_all(facts, "octez_node", "");

@@ -147,6 +147,13 @@ fn the_chain_refutes_an_imitator_before_an_alert_can_fire_r53() {
 
 #[test]
 fn a_key_without_rights_cannot_be_locked_out_r53() {
+    let mut unregistered = healthy(3);
+    let key = the_key(&mut unregistered);
+    key.last_signed.clear();
+    key.has_watermarks = false;
+    key.unlisted_by = key.delegate.take().map(|delegate| delegate.address);
+    assert!(!reports_lockout(unregistered, Attribution::Stranger));
+
     for name in ["pending key", "manager key that only votes"] {
         assert!(
             !reports_lockout(facts(name), Attribution::UnverifiedBakerHost),

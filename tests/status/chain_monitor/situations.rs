@@ -256,6 +256,21 @@ impl Scenario {
         shown.into_iter().next().unwrap()
     }
 
+    /// Waits for a warning that doesn't pause the pings, and then for it to become more serious. It
+    /// is a warning too briefly to compare all outputs, so that happens afterward.
+    async fn expect_escalation(&self, code: Code) -> Problem {
+        let is_warning =
+            |problem: &Problem| (problem.code, problem.severity) == (code, Severity::Later);
+        self.bakery
+            .status(1, |status| status.problems().iter().any(is_warning))
+            .await;
+        self.bakery.chain.wait_for_requests("secret", 2).await;
+
+        self.wait_for_diagnosis(Some((code, Severity::Soon)))
+            .await
+            .remove(0)
+    }
+
     async fn wait_until_healthy(&self) {
         self.wait_for_diagnosis(None).await;
         self.bakery.chain.wait_for_requests("secret", 1).await;
@@ -285,6 +300,7 @@ async fn run_baker(
         {
             let mut facts = chain.facts();
             facts.level = level;
+            facts.baked.push(level);
             if behavior == Baker::IsLate {
                 facts.missed += 1;
             }
@@ -577,17 +593,13 @@ async fn minor_problems_do_not_alert() {
     scenario.back_up().await;
 
     scenario.bakery.chain.facts().pong = "OK (not found)";
-    let problem = scenario
-        .expect_problem(Code::Setting, Severity::Later)
-        .await;
+    let problem = scenario.expect_escalation(Code::Setting).await;
     assert!(problem.diagnosis.contains("heartbeat_url"), "{problem}");
     scenario.bakery.chain.facts().pong = "OK";
     scenario.wait_until_healthy().await;
 
     scenario.bakery.chain.facts().fault = Fault::NoJson;
-    let problem = scenario
-        .expect_problem(Code::Setting, Severity::Later)
-        .await;
+    let problem = scenario.expect_escalation(Code::Setting).await;
     assert!(problem.diagnosis.contains("octez-node"), "{problem}");
     scenario.bakery.chain.facts().fault = Fault::None;
 

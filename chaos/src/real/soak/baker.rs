@@ -159,6 +159,9 @@ impl Baker {
         };
         let result = bake_level(&requests, &steps, deadline).await;
         steps.truncate(result.signed);
+        if has_block && !steps.is_empty() {
+            self.chain.facts().baked.push(at.level.get());
+        }
         (result, steps)
     }
 

@@ -62,7 +62,7 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
     let mut finding = Finding::from(problem);
     if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(
-            "Fix any other problems listed here. If attestations are still being missed, run \
+            "Fix any other problems listed here. If levels are still being missed, run \
              `quorate status` on a node to see whether requests failed or were refused. If not, \
              read your baker's log and check its octez-node.",
         );

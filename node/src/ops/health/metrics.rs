@@ -8,7 +8,6 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMet
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use raft_store::replica::{Replica, system_clock};
-use rules::health::DiskHealth;
 use status::OldNode;
 use tezos::{LevelRound, PublicKeyHash};
 
@@ -213,10 +212,7 @@ fn encode_health(
         (
             "disk_almost_full",
             "1 if the disk has less than 1 GiB left",
-            u64::from(matches!(
-                facts.capabilities.disk,
-                DiskHealth::AlmostFull | DiskHealth::Full
-            )),
+            u64::from(facts.capabilities.is_low_on_space),
         ),
         (
             "votes_only",

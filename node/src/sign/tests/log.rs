@@ -105,6 +105,6 @@ fn refusals_and_failures_are_logged_with_their_reason() {
             (&fields["outcome"], &fields["reason"]),
             (&outcome.into(), &reason.into())
         );
-        assert!(fields.get("block_level").is_none(), "{fields}");
+        assert_eq!(fields["block_level"], 10, "{fields}");
     }
 }

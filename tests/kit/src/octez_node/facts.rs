@@ -55,7 +55,8 @@ pub struct Facts {
     pub baker: Option<(PublicKeyHash, PublicKeyHash)>,
     /// A number of misses that is reported for every block, so it can't be traced to any level.
     pub missed: u32,
-    /// Further missed levels. As on a real chain, each is counted from the following block on.
+    /// Further missed levels. As on a real chain, each is counted from the following block on,
+    /// until the last block of the cycle resets the count.
     pub missed_at: Vec<u32>,
     /// User-activated upgrades: the outgoing protocol's last level, and its replacement.
     pub upgrades: Vec<(u32, &'static str)>,
@@ -263,7 +264,10 @@ impl Facts {
 
     fn participation(&self, block: &str) -> Value {
         let block = block.parse().unwrap_or_else(|_| self.head_level());
-        let counted = self.missed_at.iter().filter(|level| **level < block);
+        let counted = self
+            .missed_at
+            .iter()
+            .filter(|level| **level < block && (**level + 1) / CYCLE == (block + 1) / CYCLE);
         let missed = self.missed + u32::try_from(counted.count()).unwrap();
 
         json!({

@@ -1,0 +1,111 @@
+//! Finds out who baked each block that a key signed or had the right to bake.
+//!
+//! Signing a block doesn't mean that the chain adopted it, and the head can still be replaced, so
+//! only final blocks are judged. A block is *lost* if it was the key's in round 0 and another baker
+//! signed the final one. A proposal for a later round can innocently lose to an earlier round.
+
+use std::collections::BTreeSet;
+
+use tezos::{Level, Round};
+
+use super::activity::KeyActivity;
+use super::miss_log::MissLog;
+use super::poll::{CycleCache, Poll};
+use crate::hello::tally::Tally;
+
+/// A block is final once this many blocks follow it.
+pub(super) const FINALITY_DEPTH: u32 = 2;
+
+/// The maximum number of block lookups per key and poll.
+const LOOKUPS_MAX: usize = 20;
+
+/// For how many levels a failed lookup is retried. It holds up the later ones in the meantime.
+const RETRY_LEVELS: u32 = 100;
+
+/// Adds the newly final blocks up to level `through` to the tally, and returns how many were lost.
+pub(super) async fn count(
+    poll: &Poll<'_>,
+    tally: &mut Tally,
+    key: &KeyActivity,
+    cache: &CycleCache,
+    through: u32,
+    log: &mut MissLog,
+) -> u32 {
+    let head = poll.position.level.get();
+    let through = through.min(head.saturating_sub(FINALITY_DEPTH));
+    let rights = cache.baking_rights.as_ref();
+
+    // A level above the head came from a bogus response, and would hide every loss below it.
+    tally.last_judged_block.take_if(|level| level.get() > head);
+
+    let mut levels = BTreeSet::from_iter(key.blocks.levels());
+    levels.extend(rights.into_iter().flatten());
+    levels.retain(|level| {
+        level.get() <= through && (is_uncounted(tally, *level) || is_unjudged(tally, *level))
+    });
+
+    let mut lost = 0_u32;
+    for level in levels.into_iter().take(LOOKUPS_MAX) {
+        let signed_round = key.blocks.first_round(level);
+        let is_baked = match poll.node.has_baked(key.hash, level).await {
+            Ok(is_baked) => is_baked,
+            Err(error) if error.may_be_transient() && head.abs_diff(level.get()) < RETRY_LEVELS => {
+                break;
+            }
+            Err(error) => {
+                log.unverified_block(key, level, &error.message);
+
+                // The block may have been pruned, so rely on our own record rather than get stuck.
+                tally.blocks.advance_past(level, signed_round.is_some());
+                tally.last_judged_block = tally.last_judged_block.max(Some(level));
+                break;
+            }
+        };
+
+        let has_right = rights.is_some_and(|rights| rights.contains(&level));
+        if has_right && !is_baked && is_uncounted(tally, level) {
+            tally.blocks_missed = tally.blocks_missed.map(|count| count.saturating_add(1));
+        }
+        tally.blocks.advance_past(level, is_baked);
+
+        // The cycle is recounted when its rights become available, but a block is lost only once.
+        if !is_unjudged(tally, level) {
+            continue;
+        }
+        tally.last_judged_block = Some(level);
+
+        let was_due = signed_round == Some(Round::ZERO) || (has_right && may_be_active(tally, key));
+        if is_baked {
+            record_success(tally);
+        } else if was_due && !key.was_meant_to_skip(level) {
+            record_loss(tally, level, poll.now_s);
+            log.block(tally, key, level);
+            lost = lost.saturating_add(1);
+        }
+    }
+    lost
+}
+
+const fn is_uncounted(tally: &Tally, level: Level) -> bool {
+    level.get() >= tally.blocks.next
+}
+
+fn is_unjudged(tally: &Tally, level: Level) -> bool {
+    Some(level) > tally.last_judged_block
+}
+
+fn may_be_active(tally: &Tally, key: &KeyActivity) -> bool {
+    tally.baker().is_none() || key.active_delegate(tally).is_some()
+}
+
+const fn record_success(tally: &mut Tally) {
+    if let Some((lost, _)) = &mut tally.lost_blocks {
+        lost.record_success();
+    }
+}
+
+fn record_loss(tally: &mut Tally, level: Level, now_s: u64) {
+    let (lost, found_at_s) = tally.lost_blocks.get_or_insert_default();
+    lost.record_loss(level);
+    *found_at_s = now_s;
+}

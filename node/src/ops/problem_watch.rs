@@ -1,0 +1,54 @@
+//! Follows the problem list over time, to log its changes and to decide when an alert is due.
+//!
+//! Every node does this, because there may be no leader, and because a new leader must know how
+//! long each problem has lasted.
+
+use std::sync::Arc;
+
+use status::{AlertState, ProblemChange, ProblemLog, Severity};
+use tokio::sync::watch;
+use tracing::field::display;
+
+use crate::facts::{Observer, milliseconds};
+
+const TARGET: &str = "quorate::problem";
+
+/// Examines the status at every interval, and publishes why the monitoring pings must pause, if
+/// they must. Runs until aborted.
+pub(crate) async fn run(observer: Arc<Observer>, pause_reason: watch::Sender<Option<String>>) {
+    let mut alerts = AlertState::default();
+    let mut log = ProblemLog::default();
+
+    loop {
+        let interval = observer.config.times.witness_interval;
+        observer.cluster.ticker().next(interval).await;
+
+        let status = observer.status();
+        let now_ms = milliseconds(observer.metrics.uptime());
+        for change in log.update(&status, now_ms) {
+            write(&change);
+        }
+
+        *observer.lasting.lock() = alerts.lasting_topics(&status, now_ms);
+        pause_reason.send_replace(alerts.pause_reason(&status, now_ms));
+    }
+}
+
+/// Leaves out the fix, which could be wrong by the time that someone reads the log.
+fn write(change: &ProblemChange) {
+    let (event, problem, is_present) = match change {
+        ProblemChange::Appeared(problem) => ("problem appeared", problem, true),
+        ProblemChange::Changed(problem) => ("problem changed", problem, true),
+        ProblemChange::Cleared(problem) => ("problem cleared", problem, false),
+    };
+    let code = problem.code.name();
+    let cost = problem.severity.name();
+    let key = problem.key.map(display);
+    let what = &problem.diagnosis;
+
+    if is_present && problem.severity <= Severity::Later {
+        tracing::warn!(target: TARGET, code, cost, key, what, "{event}");
+    } else {
+        tracing::info!(target: TARGET, code, cost, key, what, "{event}");
+    }
+}

@@ -1,0 +1,349 @@
+//! R55 and R56: every loss reaches the status, and the log explains it afterward.
+
+use std::fs;
+
+use cli::dev::message::consensus;
+use serde_json::json;
+use status::{Code, Severity, Status};
+use test_kit::octez_node::{CYCLE, Fault};
+use test_kit::wait_for;
+use tezos::{Curve, Kind, SecretKey};
+
+use super::bakery::Bakery;
+use crate::cluster::power::wait_for_metric;
+use crate::support::world::{CHAIN, PATIENCE, attestation, level_round};
+
+const PAGE: &str = include_str!("../../../docs/incidents/missed-level.md");
+
+impl Bakery {
+    /// Starts a cluster whose key has attested its first level, and whose misses are being counted.
+    async fn attesting(level: u32) -> Self {
+        let bakery = Self::start(Curve::Ed25519, level, "").await;
+        let hash = bakery.key.hash();
+        bakery.chain.facts().baker = Some((hash, hash));
+        bakery.chain.facts().keys = Some((hash, None));
+        bakery
+            .enroll(&["--chain", &format!("{CHAIN}={level}")])
+            .await;
+
+        bakery.bake(level, &[Kind::Attestation]).await;
+        bakery
+            .status(1, |status| {
+                status.keys.iter().any(|key| key.missed.is_some())
+            })
+            .await;
+        bakery
+    }
+
+    /// Advances the chain past these levels, without their attestations.
+    fn miss(&self, levels: impl IntoIterator<Item = u32>) {
+        let mut facts = self.chain.facts();
+        for level in levels {
+            facts.missed_at.push(level);
+            facts.level = level + 1;
+        }
+    }
+
+    /// Returns the lines of all nodes' logs that contain every one of `parts`.
+    fn logged(&self, parts: &[&str]) -> Vec<String> {
+        let logs: String = (1..=3)
+            .map(|id| fs::read_to_string(self.world.node(id).log()).unwrap())
+            .collect();
+        logs.lines()
+            .filter(|line| parts.iter().all(|part| line.contains(part)))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Waits for a line whose message the manual explains.
+    async fn wait_for_line(&self, message: &str, fields: &str) {
+        assert!(PAGE.contains(message), "the manual lacks {message:?}");
+        let is_logged = || async {
+            if self.logged(&[message, fields]).is_empty() {
+                return Err(self.logged(&[message]).join("\n"));
+            }
+            Ok(())
+        };
+        wait_for(fields, PATIENCE, is_logged).await.unwrap();
+    }
+
+    async fn wait_for_severity(&self, code: Code, severity: Option<Severity>) {
+        self.status(1, |status| severity_of(status, code) == severity)
+            .await;
+    }
+
+    /// Waits until a whole poll has seen the current chain.
+    async fn wait_for_poll(&self) {
+        self.chain.wait_for_requests("denunciations", 3).await;
+    }
+}
+
+fn severity_of(status: &Status, code: Code) -> Option<Severity> {
+    let problem = status
+        .problems()
+        .into_iter()
+        .find(|problem| problem.code == code);
+    problem.map(|problem| problem.severity)
+}
+
+#[tokio::test]
+async fn only_a_final_round_0_block_counts_as_lost_r55() {
+    let bakery = Bakery::attesting(100).await;
+
+    let later_round = consensus(Curve::Ed25519, Kind::Block, CHAIN, level_round(101, 1), 0);
+    bakery
+        .world
+        .sign_with_retry(&[1], &bakery.key, &later_round)
+        .await
+        .signature();
+    bakery.bake(102, &[Kind::Block]).await;
+    bakery.chain.facts().level = 103;
+    bakery.wait_for_poll().await;
+    assert_eq!(bakery.logged(&["missed a level"]), [""; 0]);
+
+    bakery.bake(104, &[Kind::Block]).await;
+    bakery
+        .wait_for_severity(Code::Missed, Some(Severity::Later))
+        .await;
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"kind="block" block_level=102 signed="yes""#,
+        )
+        .await;
+
+    bakery.bake(105, &[Kind::Block]).await;
+    bakery.bake(107, &[Kind::Block]).await;
+    let metric = r#"quorate_problem_severity{code="missed",cost="soon",topic="missed/blocks"} 1"#;
+    wait_for_metric(&bakery.world, 2, metric).await;
+
+    bakery.chain.facts().baked.push(107);
+    bakery.chain.facts().level = 109;
+    bakery
+        .wait_for_line("problem cleared", r#"code="missed""#)
+        .await;
+}
+
+#[tokio::test]
+async fn an_unused_right_is_a_lost_block_except_during_the_observation_period_r55() {
+    let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    {
+        let mut facts = bakery.chain.facts();
+        facts.access_list = include_str!("../../../docs/reference/chain-monitor.md");
+        facts.rights = vec![50, 110, 129, 130];
+    }
+    bakery.enroll(&["--head", &bakery.chain.head()]).await;
+
+    bakery.chain.facts().level = 132;
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"kind="block" block_level=130 signed="no""#,
+        )
+        .await;
+    bakery.wait_for_text("lost its block at level 130").await;
+}
+
+#[tokio::test]
+async fn a_new_observation_period_does_not_excuse_earlier_losses_r55() {
+    let bakery = Bakery::attesting(100).await;
+    bakery.bake(101, Kind::ALL).await;
+    bakery.chain.facts().has_empty_blocks = true;
+    assert!(bakery.key("disable", &[]).await.0);
+    assert!(bakery.key("enable", &[]).await.0);
+    bakery.wait_for_poll().await;
+
+    bakery.miss([102]);
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"block_level=102 signed="no" key_state="observing""#,
+        )
+        .await;
+    bakery
+        .wait_for_line("missed a level", r#"kind="block" block_level=101 "#)
+        .await;
+}
+
+#[tokio::test]
+async fn misses_while_a_key_is_pending_are_blamed_on_the_other_signer_r55() {
+    let baker = SecretKey::generate(Curve::Ed25519)
+        .unwrap()
+        .public_key()
+        .hash();
+    let bakery = Bakery::start(Curve::Ed25519, 100, &format!("baker = '{baker}'")).await;
+    bakery.chain.facts().baker = Some((baker, baker));
+    bakery.chain.facts().keys = Some((baker, Some(bakery.key.hash())));
+    bakery
+        .enroll(&["--chain", &format!("{CHAIN}=100"), "--role", "consensus"])
+        .await;
+    bakery.wait_for_poll().await;
+
+    bakery.miss(100..105);
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"block_level=104 signed="no" key_state="inactive""#,
+        )
+        .await;
+    bakery
+        .wait_for_line("problem appeared", "another signer is responsible")
+        .await;
+
+    // The key takes over with a clean record, although it has had no rights yet.
+    bakery.chain.facts().keys = Some((bakery.key.hash(), None));
+    let status = bakery
+        .status(1, |status| status.keys[0].missed.is_some())
+        .await;
+    assert_eq!(severity_of(&status, Code::Missed), None);
+    assert_eq!(severity_of(&status, Code::BakerSilent), None);
+}
+
+#[tokio::test]
+async fn a_pending_key_of_an_unknown_type_is_reported_r55() {
+    let bakery = Bakery::attesting(100).await;
+
+    let pending = json!({ "cycle": 9, "pkh": "tz769g91UM9AiqgxMhrsAneuGFFa1PYswAU4" });
+    let keys = json!({ "active": { "pkh": bakery.hash }, "pendings": [pending] });
+    bakery.chain.stub("consensus_key", keys);
+    bakery
+        .wait_for_severity(Code::NotWatched, Some(Severity::Soon))
+        .await;
+
+    bakery.chain.stub("participation", "{}");
+    bakery
+        .wait_for_text("can no longer count missed attestations")
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_lost_octez_node_becomes_more_serious_with_time_r55() {
+    let bakery = Bakery::attesting(100).await;
+
+    bakery.chain.facts().fault = Fault::Restarts;
+    bakery
+        .wait_for_line("problem appeared", r#"code="setting" cost="later""#)
+        .await;
+    // Each of the three nodes retries 12 times a minute, so this is about ten minutes.
+    for _ in 0..10 {
+        bakery.chain.wait_for_requests("header", 36).await;
+    }
+    bakery
+        .wait_for_line("problem changed", r#"code="setting" cost="soon""#)
+        .await;
+}
+
+#[tokio::test]
+async fn the_log_tells_the_causes_of_a_miss_apart_r56() {
+    let mut bakery = Bakery::attesting(100).await;
+
+    // One attestation isn't included, and then the baker stops.
+    bakery.miss([100, 101]);
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"block_level=100 signed="yes" key_state="active""#,
+        )
+        .await;
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"block_level=101 signed="no" key_state="active""#,
+        )
+        .await;
+    bakery
+        .wait_for_line("problem appeared", r#"code="baker_silent""#)
+        .await;
+    assert_eq!(bakery.logged(&["decision", "block_level=101"]), [""; 0]);
+
+    assert!(bakery.key("disable", &[]).await.0);
+    let refused = attestation(&bakery.key, level_round(102, 0), 0);
+    bakery
+        .world
+        .sign_with_retry(&[1], &bakery.key, &refused)
+        .await;
+    bakery.miss([102]);
+    bakery
+        .wait_for_line("decision", r#"outcome="refused" reason="disabled""#)
+        .await;
+    bakery
+        .wait_for_line(
+            "missed a level",
+            r#"block_level=102 signed="no" key_state="disabled""#,
+        )
+        .await;
+
+    bakery.world.kill(1);
+    bakery.world.kill(2);
+    bakery
+        .wait_for_line("problem appeared", r#"code="no_majority""#)
+        .await;
+    bakery.world.start(1);
+    bakery
+        .wait_for_line("problem cleared", r#"code="no_majority""#)
+        .await;
+}
+
+#[tokio::test]
+async fn misses_while_all_nodes_were_off_are_counted_and_logged_r56() {
+    let mut bakery = Bakery::attesting(100).await;
+    bakery.wait_for_poll().await;
+
+    for id in 1..=3 {
+        bakery.world.kill(id);
+    }
+    bakery.miss(101..131);
+    for id in 1..=3 {
+        bakery.world.start(id);
+    }
+    bakery.world.ready().await;
+
+    bakery
+        .wait_for_line(
+            "missed levels in a range",
+            "count=19 from_level=100 to_level=119",
+        )
+        .await;
+    bakery
+        .wait_for_line("missed a level", r#"block_level=130 signed="no""#)
+        .await;
+
+    let mut metrics = String::new();
+    for id in 1..=3 {
+        metrics += &bakery.get(id, "/metrics").await.body;
+    }
+    let expected = format!(
+        "quorate_missed_attestations_total{{key=\"{}\"}} 30",
+        bakery.hash
+    );
+    assert!(metrics.contains(&expected), "{metrics}");
+}
+
+#[tokio::test]
+async fn the_totals_of_a_cycle_include_its_last_minute_r56() {
+    let bakery = Bakery::attesting(CYCLE - 10).await;
+
+    // The chain moves on between two polls.
+    for level in [CYCLE - 9, CYCLE] {
+        let vote = attestation(&bakery.key, level_round(level, 0), 0);
+        bakery
+            .world
+            .sign_with_retry(&[1], &bakery.key, &vote)
+            .await
+            .signature();
+    }
+    bakery.miss([CYCLE - 5, CYCLE + 1]);
+
+    bakery
+        .wait_for_line(
+            "totals for the cycle",
+            "cycle=0 attestations=2 missed_attestations=1 ",
+        )
+        .await;
+    for level in [CYCLE - 5, CYCLE + 1] {
+        bakery
+            .wait_for_line("missed a level", &format!("block_level={level} "))
+            .await;
+    }
+}
