@@ -316,11 +316,13 @@ impl OctezNode {
         }
 
         let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES_MAX);
-        let body = body.collect().await;
-        let has_succeeded = status.is_success() && body.is_ok();
-        let parsed = match body {
+        let mut is_unreadable = false;
+        let parsed = match body.collect().await {
             Ok(body) if status.is_success() => {
-                serde_json::from_slice(&body.to_bytes()).map_err(|error| error.to_string())
+                serde_json::from_slice(&body.to_bytes()).map_err(|error| {
+                    is_unreadable = error.is_data();
+                    error.to_string()
+                })
             }
             Ok(_) => Err(status.to_string()),
             Err(error) => Err(describe(&*error)),
@@ -335,7 +337,7 @@ impl OctezNode {
             let fix = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
             OctezError {
                 status: Some(status.as_u16()),
-                is_unreadable: has_succeeded,
+                is_unreadable,
                 ..OctezError::new(&diagnosis, fix)
             }
         })

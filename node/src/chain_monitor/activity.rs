@@ -53,10 +53,8 @@ impl KeyActivity {
         };
 
         // Enabling a key again raises its first level, which doesn't excuse its earlier misses.
-        let attested = self.attestations.levels();
-        !attested
-            .iter()
-            .any(|attested| (level..first).contains(attested))
+        let signed = [self.attestations.levels(), self.blocks.levels()].concat();
+        !signed.iter().any(|signed| (level..first).contains(signed))
     }
 }
 

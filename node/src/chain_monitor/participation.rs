@@ -82,10 +82,8 @@ impl Participation<'_> {
         let mut misses = Misses::default();
         let since = tally.misses_counted_below.map_or(0, Level::get);
 
-        // If the tally's count is from the cycle's last block, it may already have been reset.
         if let Some(missed) = &mut tally.missed
             && let Some((block, total)) = self.previous_total(position).await
-            && since <= block.get()
         {
             self.locate(since, block, missed.levels, total, &mut misses)
                 .await;
@@ -113,10 +111,8 @@ impl Participation<'_> {
         }
 
         // Accepting the reset would make the cycle's whole total look new.
-        if tally.missed.is_some_and(|missed| count < missed.levels)
-            && let Ok(cycle_length) = self.node.cycle_length().await
-            && position.ends_cycle(cycle_length)
-        {
+        let is_reset = count == 0 && tally.missed.is_some();
+        if is_reset && position.ends_cycle(self.node.cycle_length().await?) {
             return Err(Unusable::NoCount);
         }
         Ok(position)

@@ -12,7 +12,7 @@ pub struct OctezError {
     pub message: String,
     /// The HTTP status, if a response arrived but couldn't be used.
     pub status: Option<u16>,
-    /// Whether the RPC succeeded and its whole response arrived, but couldn't be understood.
+    /// Whether the RPC succeeded with valid JSON, but of a form that we don't understand.
     pub(crate) is_unreadable: bool,
     pub(super) fix: String,
     /// Set if this chain's head is unavailable, in which case the operator can supply a level.
@@ -32,7 +32,7 @@ impl OctezError {
 
     /// Returns whether octez-node failed, as opposed to giving an answer that a retry won't change.
     pub(crate) const fn may_be_transient(&self) -> bool {
-        !self.is_unreadable && !matches!(self.status, Some(400..500))
+        !self.is_unreadable && !matches!(self.status, Some(401 | 403 | 404))
     }
 
     /// Converts the error for a command whose `option` accepts a level in place of the head.

@@ -4,7 +4,9 @@
 //! long each problem has lasted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use raft_store::runtime::run_blocking;
 use status::{AlertState, ProblemChange, ProblemLog, Severity};
 use tokio::sync::watch;
 use tracing::field::display;
@@ -13,17 +15,21 @@ use crate::facts::{Observer, milliseconds};
 
 const TARGET: &str = "quorate::problem";
 
+/// Keeps a very short `witness_interval` from occupying a core.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
 /// Examines the status at every interval, and publishes why the monitoring pings must pause, if
 /// they must. Runs until aborted.
 pub(crate) async fn run(observer: Arc<Observer>, pause_reason: watch::Sender<Option<String>>) {
     let mut alerts = AlertState::default();
     let mut log = ProblemLog::default();
+    let interval = observer.config.times.witness_interval.max(INTERVAL_MIN);
 
     loop {
-        let interval = observer.config.times.witness_interval;
         observer.cluster.ticker().next(interval).await;
 
-        let status = observer.status();
+        // With many keys, this takes long enough to delay a heartbeat.
+        let status = run_blocking(|| observer.status());
         let now_ms = milliseconds(observer.metrics.uptime());
         for change in log.update(&status, now_ms) {
             write(&change);

@@ -218,7 +218,10 @@ async fn wait_for_pin_error(world: &World, start: usize) {
     let log = world.dir().join("node3").join("node.log");
     wait_for("the error in the log", PATIENCE, || async {
         let text = std::fs::read_to_string(&log).unwrap_or_default();
-        let count = text.matches("cannot sign").count();
+        let count = text
+            .lines()
+            .filter(|line| line.contains("cannot sign") && !line.contains("quorate::problem"))
+            .count();
         if count > start {
             Ok(())
         } else {

@@ -574,7 +574,7 @@ async fn a_missing_key_a_second_baker_and_a_second_signer_are_reported() {
 
 #[tokio::test]
 #[ignore = "in test-rest"]
-async fn minor_problems_do_not_alert() {
+async fn minor_problems_do_not_alert_unless_a_safeguard_stays_broken() {
     let mut scenario = Scenario::start("heartbeat_url = \"$URL/ping/secret\"").await;
     scenario.expect_problem(Code::NoKey, Severity::Now).await;
 

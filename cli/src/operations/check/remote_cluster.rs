@@ -63,8 +63,8 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
     if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(
             "Fix any other problems listed here. If levels are still being missed, run \
-             `quorate status` on a node to see whether requests failed or were refused. If not, \
-             read your baker's log and check its octez-node.",
+             `quorate status` on a node for details, including any failed or refused requests. If \
+             there are none, read your baker's log and check its octez-node.",
         );
     } else {
         finding.is_advisory = finding.problem.severity > Severity::Soon;

@@ -80,3 +80,23 @@ async fn the_reset_in_the_last_block_does_not_erase_the_total() {
         assert_eq!(fixture.tally.missed.unwrap().levels, 2);
     }
 }
+
+#[tokio::test]
+async fn a_miss_that_the_reset_hides_from_a_poll_is_found_afterward_r56() {
+    let mut fixture = Fixture::new(CYCLE - 11, &[CYCLE - 5]);
+    fixture.refresh().await.unwrap();
+    fixture.chain.facts().level = CYCLE - 1;
+    fixture.tally.head = Level::new(CYCLE - 1);
+    fixture.refresh().await.unwrap();
+
+    fixture.chain.facts().level = CYCLE + 9;
+    let position = fixture.node.cycle_position().await.unwrap();
+    let participation = Participation {
+        node: &fixture.node,
+        baker: fixture.baker,
+    };
+    let misses = participation
+        .finish_cycle(&mut fixture.tally, position)
+        .await;
+    assert_eq!(misses.levels, [Level::new(CYCLE - 5).unwrap()]);
+}
