@@ -58,6 +58,9 @@ pub(super) async fn count(
                 // The block may have been pruned, so rely on our own record rather than get stuck.
                 tally.blocks.advance_past(level, signed_round.is_some());
                 tally.last_judged_block = tally.last_judged_block.max(Some(level));
+                if error.may_be_transient() {
+                    break;
+                }
                 continue;
             }
         };

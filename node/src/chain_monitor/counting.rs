@@ -261,7 +261,11 @@ impl<'a> Counter<'a> {
             };
             let misses = participation.finish_cycle(tally, poll.position).await;
             self.report(tally, key, &misses);
-            tally.misses_counted_below = Level::new(last_level);
+
+            // An active key without a count has yet to catch up on an outage.
+            if tally.missed.is_some() || key.active_delegate(tally).is_none() {
+                tally.misses_counted_below = Level::new(last_level);
+            }
         }
 
         tally

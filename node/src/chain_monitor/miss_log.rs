@@ -80,7 +80,13 @@ impl MissLog {
             to_level,
         }) = self.budget.omitted.take()
         {
-            tracing::warn!(target: TARGET, count, from_level, to_level, "missed too many levels to list");
+            tracing::warn!(
+                target: TARGET,
+                count,
+                from_level,
+                to_level,
+                "missed too many levels to list"
+            );
         }
     }
 

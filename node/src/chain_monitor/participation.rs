@@ -80,11 +80,14 @@ impl Participation<'_> {
     /// Brings the tally's count up to the total of the cycle that ended before `position`.
     pub(super) async fn finish_cycle(&self, tally: &mut Tally, position: CyclePosition) -> Misses {
         let mut misses = Misses::default();
-        let since = tally.misses_counted_below.map_or(0, Level::get);
-
         if let Some(missed) = &mut tally.missed
             && let Some((block, total)) = self.previous_total(position).await
         {
+            // A count from after the reset doesn't narrow down where the misses are.
+            let since = tally
+                .misses_counted_below
+                .filter(|since| *since <= block)
+                .map_or(0, Level::get);
             self.locate(since, block, missed.levels, total, &mut misses)
                 .await;
             missed.levels = missed.levels.max(total);
@@ -111,9 +114,15 @@ impl Participation<'_> {
         }
 
         // Accepting the reset would make the cycle's whole total look new.
-        let is_reset = count == 0 && tally.missed.is_some();
-        if is_reset && position.ends_cycle(self.node.cycle_length().await?) {
-            return Err(Unusable::NoCount);
+        if count == 0 {
+            let may_be_reset = match self.node.cycle_length().await {
+                Ok(length) => position.ends_cycle(length),
+                // Accept a first count anyway, or counting might never start.
+                Err(_) => tally.missed.is_some(),
+            };
+            if may_be_reset {
+                return Err(Unusable::NoCount);
+            }
         }
         Ok(position)
     }

@@ -100,3 +100,9 @@ async fn a_miss_that_the_reset_hides_from_a_poll_is_found_afterward_r56() {
         .await;
     assert_eq!(misses.levels, [Level::new(CYCLE - 5).unwrap()]);
 }
+
+#[tokio::test]
+async fn the_reset_in_the_last_block_is_not_a_baseline() {
+    let mut fixture = Fixture::new(CYCLE - 1, &[7, 8]);
+    assert_eq!(fixture.refresh().await, Err(Unusable::NoCount));
+}
