@@ -109,32 +109,33 @@ impl Load {
     }
 
     /// Waits until `more` messages were signed with every key that is selected.
+    ///
+    /// `limit` applies to each of those signatures. The bakers use all the CPU time that they can
+    /// get, so a limit for the total would test the speed of this machine.
     pub(crate) async fn wait_for_keys(
         &self,
         select: fn(&TestKey) -> bool,
         more: usize,
         limit: Duration,
     ) -> Result<(), ScenarioError> {
-        let mut wanted = Vec::new();
+        let mut selected = Vec::new();
         for (key, counts) in self.keys.iter().filter(|(key, _)| select(key)) {
-            let now = counts.signed.load(Ordering::Relaxed);
-            wanted.push((key, counts, now.saturating_add(more)));
+            selected.push((key, counts, counts.signed.load(Ordering::Relaxed)));
         }
 
-        let goal = format!("{more} more signatures with every key");
-        let check = || async {
-            for (key, counts, wanted) in &wanted {
-                let signed = counts.signed.load(Ordering::Relaxed);
-                if signed < *wanted {
-                    return Err(format!(
-                        "{signed} of {wanted} with {}",
-                        key.public_key.hash()
-                    ));
+        for number in 1..=more {
+            let goal = format!("signature {number} of {more} with every key");
+            let check = || async {
+                for (key, counts, initial) in &selected {
+                    if counts.signed.load(Ordering::Relaxed) < initial.saturating_add(number) {
+                        return Err(format!("{} has not signed it", key.public_key.hash()));
+                    }
                 }
-            }
-            Ok(())
-        };
-        Ok(wait_for(&goal, limit, check).await?)
+                Ok(())
+            };
+            wait_for(&goal, limit, check).await?;
+        }
+        Ok(())
     }
 
     /// Lets the bakers finish their current requests. Returns an error if both messages for the
