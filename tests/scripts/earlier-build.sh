@@ -28,8 +28,9 @@ compile() (
 	# Cargo identifies our crates by version number and modification time, so it could mistake another commit's output for this one's.
 	cargo clean --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target" --workspace
 	# Stay in our own directory. In the commit's, Cargo would add its rustflags to ours and recompile every dependency.
+	# Few tests run these programs, so optimizing the largest crate would take longer than it saves.
 	cargo build --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target" --config "$build/profile.toml" \
-		--workspace --examples --bin quorate
+		--config profile.dev.package.node.opt-level=0 --workspace --examples --bin quorate
 )
 
 for commit; do

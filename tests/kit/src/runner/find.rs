@@ -21,16 +21,17 @@ pub(crate) fn all(
     programs: &Path,
     results: &Path,
 ) -> Result<Vec<Test>> {
-    // The mutants take minutes to compile, so a filtered run only includes them on request.
+    // The mutants need a second build of the whole node, for which CI has no time. For the same
+    // reason, a filtered run only includes them on request.
     let wants_mutants =
         filters.is_empty() || filters.iter().any(|filter| filter.contains("mutant"));
-    let has_mutants = suite != Suite::Quick && wants_mutants;
+    let has_mutants = suite == Suite::All && wants_mutants;
 
     // Build the mutants first, so that the normal build overwrites their `quorate-chaos` binary.
     let mut tests = Vec::new();
     if has_mutants {
         for mut test in build_tests("--features chaos/mutants --test mutants")? {
-            test.class.suite = Suite::Rest;
+            test.class.suite = Suite::All;
             test.variables.push(("QUORATE_CHAOS_OUT", results.into()));
             tests.push(test);
         }

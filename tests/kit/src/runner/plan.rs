@@ -9,7 +9,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(1800);
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";
 
-/// The tests in a separate build, which `make test` doesn't compile.
+/// The tests in a separate build, which only `make test-all` compiles.
 const MUTANTS: &str = "mutants::";
 
 /// These keep a core busy, unless they are also in [`IDLES`].

@@ -10,7 +10,7 @@ pub(crate) enum Suite {
     Quick,
     /// Those of `make test-rest`
     Rest,
-    /// Both, and the tests against every earlier release
+    /// Both, the mutants, and the tests against every earlier release
     All,
 }
 
