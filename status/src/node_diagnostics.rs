@@ -140,12 +140,15 @@ pub struct RejectionStats {
     pub in_a_row: u64,
     /// The levels of the most recent requests that could be decoded.
     pub levels: BTreeSet<Level>,
-    /// Versions up to 0.9.0 send neither this field nor the next one.
+    /// Versions up to 0.9.0 send neither this field nor the following ones.
     #[serde(default)]
     pub attribution: Attribution,
     /// What the request could have cost, if an authorized key tried to [spend](Cost::can_spend) and
     /// was refused.
     pub spending_attempt: Option<Cost>,
+    /// The time since the first of the requests that `in_a_row` counts.
+    #[serde(default)]
+    pub streak_age_s: u64,
 }
 
 /// Who sent a rejected request, from the most to the least credible.

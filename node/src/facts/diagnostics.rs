@@ -163,7 +163,9 @@ impl Observer {
         let mut diagnostics = peer.extensions.diagnostics.clone()?;
         // The ages were measured when the peer sent its status message.
         for rejection in &mut diagnostics.rejections {
-            rejection.last.age_s = rejection.last.age_s.saturating_add(peer.age()?.as_secs());
+            let report_age_s = peer.age()?.as_secs();
+            rejection.last.age_s = rejection.last.age_s.saturating_add(report_age_s);
+            rejection.streak_age_s = rejection.streak_age_s.saturating_add(report_age_s);
         }
         Some(diagnostics)
     }

@@ -69,6 +69,7 @@ struct RejectionGroup {
 #[derive(Debug)]
 struct LastRejection {
     at: Instant,
+    streak_started_at: Instant,
     stats: RejectionStats,
 }
 
@@ -168,6 +169,8 @@ impl RecentActivity {
             spending_attempt: stats.spending_attempt,
         };
 
+        let at = Instant::now();
+        let mut streak_started_at = at;
         if let Some(previous) = self.rejections.remove(&group) {
             let is_recent = previous.is_recent();
             stats.last.count = previous.stats.last.count.saturating_add(1);
@@ -177,7 +180,8 @@ impl RecentActivity {
             // streaks expire instead.
             let ends_with_signature =
                 group.key.is_some() && stats.kind.is_some() && !group.reason.is_failure();
-            if is_recent || ends_with_signature {
+            if previous.stats.in_a_row > 0 && (is_recent || ends_with_signature) {
+                streak_started_at = previous.streak_started_at;
                 stats.in_a_row = previous.stats.in_a_row.saturating_add(1);
             }
 
@@ -187,8 +191,12 @@ impl RecentActivity {
             }
         }
 
-        let at = Instant::now();
-        self.rejections.insert(group, LastRejection { at, stats });
+        let rejection = LastRejection {
+            at,
+            streak_started_at,
+            stats,
+        };
+        self.rejections.insert(group, rejection);
     }
 
     /// Returns the signing latency over the last hour.
@@ -232,6 +240,7 @@ impl RecentActivity {
         for rejection in rejections {
             let mut stats = rejection.stats.clone();
             stats.last.age_s = rejection.at.elapsed().as_secs();
+            stats.streak_age_s = rejection.streak_started_at.elapsed().as_secs();
             if !rejection.is_recent() {
                 stats.levels.clear();
             }
@@ -264,6 +273,7 @@ mod tests {
             levels: [].into(),
             attribution: Attribution::Accepted,
             spending_attempt,
+            streak_age_s: 0,
         }
     }
 
@@ -306,5 +316,20 @@ mod tests {
                 slowest_us: 4000
             }
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_streak_is_as_old_as_its_first_rejection() {
+        let mut recent = RecentActivity::default();
+        let rejection = refused_operation(Reason::BadAuthentication, None);
+        for _ in 0..3 {
+            recent.record_rejection("operation", rejection.clone());
+            tokio::time::advance(MINUTE).await;
+        }
+        assert_eq!(recent.rejections()[0].streak_age_s, 180);
+
+        recent.record_signature(rejection.requested_key, "operation", Duration::ZERO);
+        recent.record_rejection("operation", rejection);
+        assert_eq!(recent.rejections()[0].streak_age_s, 0);
     }
 }

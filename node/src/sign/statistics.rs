@@ -124,6 +124,7 @@ pub(super) fn record_rejection(
         levels: level.into_iter().collect(),
         attribution,
         spending_attempt,
+        streak_age_s: 0,
     };
     metrics
         .recent

@@ -2,15 +2,19 @@
 //!
 //! Its requests look just like a stranger's, so they are never enough for an alarm. That also takes
 //! evidence that a stranger can't supply: the key has never signed, the chain shows that it has
-//! stopped, or the requests come from a baker host. The chain can refute that evidence afterward.
+//! stopped, or the requests come from a baker host. The chain overrules that evidence whenever it
+//! shows that the key has had nothing to sign.
 
 use rules::state::KeyRole;
 
 use super::activation::activation_notice;
-use super::attestations::{Activity, THREE_LEVELS_S};
+use super::attestations::{Activity, THREE_LEVELS_S, has_recent_miss_check};
 use super::migration;
 use super::refusals::{REPEATED, ROUNDING_S, has_expired, is_resolved};
 use crate::{Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, RejectionStats, Severity};
+
+/// How long a companion key counts as in use after a signature.
+const IN_USE_S: u64 = 3600;
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let requests = facts
@@ -18,6 +22,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
         .filter(|requests| requests.requested_key == key.hash)
         .filter(|requests| keep_failing_to_authenticate(facts, requests))
         .filter(|requests| is_corroborated(facts, key, requests))
+        .filter(|requests| !had_nothing_to_sign(facts, key, requests))
         .min_by_key(|requests| requests.attribution)?;
 
     // A key without rights has nothing to lose, and no signature would ever clear its alarm.
@@ -52,14 +57,6 @@ fn is_corroborated(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> 
     let activity = Activity::of(facts, key);
     let signature_age_s = key.last_signature_age_s();
 
-    // If these had been the baker's requests, the chain would have counted a miss by now.
-    let was_checked_since = key
-        .miss_check_age_s
-        .is_some_and(|age_s| age_s.saturating_add(THREE_LEVELS_S) <= requests.last.age_s);
-    if was_checked_since && activity != Activity::Stopped {
-        return false;
-    }
-
     // Nothing shows that this baker has ever worked, and no address is known as its host yet. A
     // wrong authorized key is the likeliest mistake at this point, so we err toward the alarm.
     if key.is_expected_to_bake() && signature_age_s.is_none() {
@@ -76,4 +73,50 @@ fn is_corroborated(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> 
 
     // The chain alone isn't enough, because it is optional and has no misses for a companion key.
     activity == Activity::Stopped || requests.attribution == Attribution::UnverifiedBakerHost
+}
+
+/// Returns whether the key's real baker had no reason to send these requests.
+fn had_nothing_to_sign(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> bool {
+    if key.policy.role == KeyRole::Companion {
+        return is_companion_idle(facts, key);
+    }
+
+    match Activity::of(facts, key) {
+        Activity::Stopped => false,
+        Activity::BetweenRights => true,
+        // If the first request had been the baker's, the chain would have counted a miss by now.
+        // Further requests therefore can't prolong the alarm.
+        Activity::Inactive
+        | Activity::Observing
+        | Activity::Degraded
+        | Activity::Signing
+        | Activity::Unconfirmed => {
+            has_recent_miss_check(key)
+                && key.miss_check_age_s.is_some_and(|age_s| {
+                    age_s.saturating_add(THREE_LEVELS_S) <= requests.streak_age_s
+                })
+        }
+    }
+}
+
+/// A baker needs its companion key only right after its consensus key has signed.
+fn is_companion_idle(facts: &Facts, companion: &KeyFacts) -> bool {
+    // Without the chain monitor, any baking key could be that consensus key.
+    let may_share_delegate = |key: &KeyFacts| {
+        let delegate = key.delegate.as_ref();
+        delegate.is_none_or(|delegate| delegate.signs_with(companion.hash))
+    };
+    let age_s = |key: &KeyFacts| key.last_signature_age_s().unwrap_or(u64::MAX);
+    let consensus_age_s = facts
+        .enrolled
+        .values()
+        .filter(|key| key.is_expected_to_bake() && may_share_delegate(key))
+        .map(age_s)
+        .min();
+
+    match consensus_age_s {
+        Some(consensus_age_s) => age_s(companion) <= consensus_age_s.saturating_add(ROUNDING_S),
+        // The key is pending or retired, unless a recent signature shows that it is in use.
+        None => age_s(companion) > IN_USE_S,
+    }
 }

@@ -247,6 +247,7 @@ pub(crate) fn refuse<'a>(
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
         attribution: Attribution::Accepted,
         spending_attempt: None,
+        streak_age_s: 0,
     });
     rejections.last_mut().unwrap()
 }

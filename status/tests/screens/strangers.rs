@@ -1,7 +1,7 @@
 //! R53: a stranger's request never chooses the status or its advice.
 
 use rules::state::KeyRole;
-use status::{Attribution, Code, Facts, Overview, Reason, Status};
+use status::{Attribution, Code, DelegateKey, Facts, Overview, Reason, Status};
 use tezos::Kind;
 
 use crate::cluster::{HEAD, hash, healthy, key, level, refuse, silent, the_key, without_rights};
@@ -43,9 +43,21 @@ fn between_rights(seconds: u32) -> Facts {
 }
 
 fn companion() -> Facts {
+    companion_from_cycle(None)
+}
+
+fn companion_from_cycle(pending: Option<u32>) -> Facts {
     let mut facts = between_rights(300);
     the_key(&mut facts).policy.role = KeyRole::Companion;
-    facts.enrolled.insert(hash(1), key(1));
+    the_key(&mut facts).delegate = None;
+
+    let mut consensus = key(1);
+    consensus.delegate.as_mut().unwrap().keys.push(DelegateKey {
+        hash: hash(0),
+        role: KeyRole::Companion,
+        pending,
+    });
+    facts.enrolled.insert(hash(1), consensus);
     facts
 }
 
@@ -116,6 +128,13 @@ fn a_baker_host_needs_no_confirmation_from_the_chain_r53() {
         Attribution::UnverifiedBakerHost
     ));
 
+    let mut consensus_key_elsewhere = companion();
+    consensus_key_elsewhere.enrolled.insert(hash(1), key(1));
+    assert!(reports_lockout(
+        consensus_key_elsewhere,
+        Attribution::UnverifiedBakerHost
+    ));
+
     // The baker signed the previous level, so these requests are another program's.
     assert!(!reports_lockout(
         between_rights(6),
@@ -131,7 +150,7 @@ fn the_chain_refutes_an_imitator_before_an_alert_can_fire_r53() {
     the_key(&mut recovered).last_signed.clear();
     the_key(&mut recovered).last_miss_age_s = None;
 
-    for quiet in [between_rights(300), recovered] {
+    for quiet in [between_rights(40), recovered] {
         let mut imitated = quiet.clone();
         add_burst(
             &mut imitated,
@@ -139,10 +158,38 @@ fn the_chain_refutes_an_imitator_before_an_alert_can_fire_r53() {
             Attribution::UnverifiedBakerHost,
         );
         for requests in &mut imitated.nodes[0].facts.diagnostics.rejections {
-            requests.last.age_s = 20;
+            // The imitator is still sending.
+            requests.streak_age_s = 20;
         }
         assert_eq!(overview(imitated), overview(quiet));
     }
+}
+
+#[test]
+fn an_imitator_on_the_baker_host_changes_nothing_while_no_signature_is_due_r53() {
+    let mut idle_pair = companion();
+    let last_signed = the_key(&mut idle_pair).last_signed.clone();
+    idle_pair.enrolled.get_mut(&hash(1)).unwrap().last_signed = last_signed;
+
+    let mut with_other_baker = idle_pair.clone();
+    with_other_baker.enrolled.insert(hash(2), key(2));
+
+    let mut pending = companion_from_cycle(Some(9_000));
+    the_key(&mut pending).last_signed.clear();
+
+    let mut retired = companion();
+    without_rights(&mut retired, 7200);
+    retired.enrolled.insert(hash(1), key(1));
+
+    let reports = [
+        between_rights(300),
+        idle_pair,
+        with_other_baker,
+        pending,
+        retired,
+    ]
+    .map(|quiet| reports_lockout(quiet, Attribution::UnverifiedBakerHost));
+    assert_eq!(reports, [false; 5]);
 }
 
 #[test]
