@@ -379,7 +379,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has less than 1 GiB of free disk space
           description: >-
-            Free up space before the node stops. A node with a full disk cannot be the leader.
+            Free up space before the node stops.
 
       - alert: QuorateNoBackup
         expr: min by (job) (quorate_backup_age_seconds) > 2 * 86400

@@ -179,12 +179,6 @@ impl Capabilities {
         !self.draining && can_sign
     }
 
-    /// Returns whether the leadership policy can hand over to this node. Unlike `is_useful_leader`,
-    /// this ignores keys, which callers compare themselves, and rules out a full disk.
-    pub(super) fn can_take_over(&self) -> bool {
-        !self.draining && self.disk != DiskHealth::Full
-    }
-
     /// Returns whether the node would at least try to sign with `key` if no other node could.
     fn can_try(&self, key: &PublicKeyHash) -> bool {
         self.can_sign.get(key) == Some(&true) || matches!(self.device_keys.get(key), Some(Some(_)))
@@ -261,7 +255,7 @@ pub(super) fn should_withdraw_failed_keys(
     // Withdrawing a key makes a leader step down, so consider only peers that could replace it.
     let alternatives = peers
         .values()
-        .filter(|peer| peer.can_take_over() && peer.can_try_all_keys_of(own));
+        .filter(|peer| !peer.draining && peer.can_try_all_keys_of(own));
 
     let mut failures = Vec::new();
     for node in alternatives.chain([own]) {

@@ -252,8 +252,8 @@ impl View {
             .unwrap_or_default()
             .saturating_sub(quorum);
 
-        // A node that can't take over still votes, but it is no standby for a failed keystore.
-        connected.retain(|id, node| self.leader == Some(*id) || node.can_take_over());
+        // A node that is shutting down still votes, but it is no standby for a failed keystore.
+        connected.retain(|id, node| self.leader == Some(*id) || !node.draining);
         let keys: Vec<_> = own.can_sign.keys().copied().collect();
         if !keys.is_empty() {
             tolerance = tolerance.min(joint_fault_tolerance(&keys, &connected).unwrap_or_default());

@@ -63,7 +63,7 @@ fn slow_disk(node: &NodeReport) -> Option<Problem> {
 fn full_disk(node: &NodeReport) -> Option<Problem> {
     let name = &node.name;
     let state = match (node.facts.disk, node.facts.diagnostics.is_low_on_space) {
-        (DiskHealth::Full, _) => "is full, so the node cannot be the leader",
+        (DiskHealth::Full, _) => "is full, and the node has no emergency reserve left",
         (DiskHealth::AlmostFull, _) | (_, true) => {
             "has less than 1 GiB free, or is running out of inodes"
         }

@@ -10,12 +10,10 @@
 //! signer ("device") failed to sign with, but would try again as the leader. `keys_as_leader` adds
 //! them to its usable keys.
 //!
-//! Three separate tests apply to a follower:
+//! Two separate tests apply to a follower:
 //!
 //! - It is a *successor* if it could be elected: it follows this leader, keeps up with the log and
 //!   is trusted by a quorum. The caller checks this, and keys play no part.
-//! - It `can_take_over` if it isn't draining and its disk isn't full. Every transfer that `decide`
-//!   returns requires this, unless the leader is being removed.
 //! - It `is_useful_leader` if it isn't draining and can sign with at least one enabled key, or
 //!   there are none.
 //!
@@ -181,18 +179,13 @@ impl Situation {
 
     fn reason_to_prefer(&self, id: NodeId) -> Option<Reason> {
         let successor = self.successors.get(&id)?;
-        if successor.can_take_over()
-            && let Some(reason) = self.urgent_reason(id, successor)
-        {
+        if let Some(reason) = self.urgent_reason(id, successor) {
             return Some(reason);
         }
 
         // A leader that is being removed has to go, even if the successor is in poor shape.
         if self.is_being_removed {
             return Some(Reason::Leaving);
-        }
-        if !successor.can_take_over() {
-            return None;
         }
         self.routine_reason(id, successor)
     }

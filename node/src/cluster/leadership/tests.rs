@@ -249,7 +249,7 @@ fn leadership_follows_the_requested_keys_r30() {
         (
             "key holder out of space",
             devices().holds(1, &[]).disk(2, DiskHealth::Full),
-            STAY,
+            to(2, MissingKey),
         ),
         (
             "nobody can sign",

@@ -133,7 +133,7 @@ fn fault_tolerance_requires_a_leader_and_responsive_key_holders() {
 }
 
 #[test]
-fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
+fn a_standby_with_a_full_disk_still_counts_toward_fault_tolerance() {
     let mut view = View {
         own_id: Some(NodeId(1)),
         leader: Some(NodeId(2)),
@@ -160,7 +160,7 @@ fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
     standby.disk = rules::health::DiskHealth::Full;
     assert_eq!(
         view.fault_tolerance(&without_key, &Times::default()),
-        Some(0)
+        Some(1)
     );
 }
 

@@ -4,9 +4,11 @@
 //! An election affects all nodes at once, so failing immediately without a leader would empty the
 //! load balancer's pool. The `Leader` check therefore has a grace period, which a node gets only
 //! after it has seen a leader.
+//!
+//! **Invariant:** a host condition under which a node can still sign, such as a nearly full disk,
+//! never fails a check. All nodes can be in that condition at once.
 
 use rules::NodeId;
-use rules::health::DiskHealth;
 use status::Verdict;
 use tokio::time::Instant;
 
@@ -44,7 +46,7 @@ pub enum Check {
     Voter,
     /// The node isn't shutting down.
     Serving,
-    /// The disk isn't full, and the node stores and applies entries on time.
+    /// The node stores and applies entries on time.
     Store,
     /// A leader was reachable within the grace period, which is long enough for an election.
     Leader,
@@ -124,7 +126,7 @@ impl HealthEvaluator {
                 .own_id
                 .is_some_and(|own_id| view.voters.contains(&own_id)),
             Check::Serving => !facts.capabilities.draining && !facts.has_retired,
-            Check::Store => facts.capabilities.disk != DiskHealth::Full && !view.is_stuck(),
+            Check::Store => !view.is_stuck(),
             Check::Leader => self
                 .leader_seen_at
                 .is_some_and(|at| now.saturating_duration_since(at) < self.times.no_leader_grace),

@@ -8,7 +8,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::Counter;
 use rules::NodeId;
-use rules::health::DiskHealth;
+use rules::health::{DiskHealth, Power};
+use status::StuckReason;
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -82,6 +83,29 @@ fn a_leader_and_a_follower_are_ready() {
 }
 
 #[test]
+fn no_preference_between_nodes_affects_readiness() {
+    let conditions: [fn(&mut Capabilities); 7] = [
+        |node| node.disk = DiskHealth::Slow,
+        |node| node.disk = DiskHealth::AlmostFull,
+        |node| node.disk = DiskHealth::Full,
+        |node| node.is_low_on_space = true,
+        |node| node.is_damaged = true,
+        |node| node.power = Power::Battery,
+        |node| node.power = Power::LowBattery,
+    ];
+
+    for condition in conditions {
+        let mut alone = leader();
+        alone.view.voters = [NodeId(1)].into();
+
+        for mut facts in [leader(), follower(), alone] {
+            condition(&mut facts.capabilities);
+            assert!(health(&facts).is_ready(), "{facts:?}");
+        }
+    }
+}
+
+#[test]
 fn each_condition_of_readiness_has_a_check() {
     type Change = fn(&mut HealthFacts);
     let rows: [(HealthFacts, Change, Check); 10] = [
@@ -97,7 +121,7 @@ fn each_condition_of_readiness_has_a_check() {
         ),
         (
             leader(),
-            |facts| facts.capabilities.disk = DiskHealth::Full,
+            |facts| facts.view.stuck = [(NodeId(1), StuckReason::Disk)].into(),
             Check::Store,
         ),
         (leader(), |facts| facts.view.leader = None, Check::Leader),
