@@ -10,6 +10,7 @@ mod connect;
 mod devices;
 mod drill;
 mod erase;
+mod generated_config;
 mod input;
 mod maintenance;
 mod new_keys;

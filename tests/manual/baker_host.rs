@@ -3,6 +3,7 @@
 
 mod connect;
 mod host;
+mod load_balancer;
 mod other_bakers;
 mod settings;
 mod units;

@@ -3,6 +3,10 @@
 //! A `Node` describes either a node as the cluster lists it, or its `server` line in HAProxy's
 //! configuration. Its `signer` is the address of its signer API, and `ops_port` serves its health
 //! checks.
+//!
+//! **Invariant:** a host name has one resolver. While the [follower](super::connection) runs, it
+//! gives HAProxy only IP addresses, because HAProxy wouldn't notice a new name server. Otherwise,
+//! HAProxy resolves the names itself.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -64,25 +68,29 @@ pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
     measured.into_iter().map(|(node, _)| node).collect()
 }
 
-/// Returns the `server` entry for a node, given the `current` entries.
-///
-/// A name stays if HAProxy can resolve it, so that it follows DNS even without us. We resolve the
-/// others, because HAProxy ignores `/etc/hosts` and search domains.
+/// Returns the `server` entry for a node, given the `current` entries. It has an IP address, unless
+/// the node's name has yet to resolve.
 pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
     let last_known = current
         .iter()
         .find(|server| server.name == node.name)
         .map(|server| &server.signer);
-    let resolved = best_address(&node.signer, last_known).await;
 
     // A `server` line has no fingerprint. Leave it out, so that an unchanged entry equals the one
     // parsed from the file and causes no reload.
-    let mut server = Node {
+    Node {
+        signer: best_address(&node.signer, last_known).await,
         fingerprint: None,
         ..node.clone()
-    };
-    if !is_in_dns(&node.signer, &resolved).await {
-        server.signer = resolved;
+    }
+}
+
+/// Like [`server_for`], but keeps a name that HAProxy can resolve, so that it follows DNS changes by
+/// itself. We still resolve the others, because HAProxy ignores `/etc/hosts` and search domains.
+pub(crate) async fn server_without_follower(node: &Node, current: &[Node]) -> Node {
+    let mut server = server_for(node, current).await;
+    if is_in_dns(&node.signer, &server.signer).await {
+        server.signer = node.signer.clone();
     }
     server
 }

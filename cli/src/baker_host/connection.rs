@@ -4,8 +4,7 @@
 //!
 //! The *follower* (`quorate connect --follow`) rewrites these files when the nodes change.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::ErrorKind;
+use std::fs::{DirBuilder, File};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -16,10 +15,13 @@ use raft_store::disk;
 
 use super::choice::ClusterProfile;
 use super::frontend::Frontend;
+use super::generated::{
+    Additions, GeneratedConfig, SWITCH_USER, SYSTEM_NAME_SERVERS, has_additions,
+};
 use super::haproxy_config::HaproxyConfig;
 use super::record::{ConnectionRecord, FORMAT, Node};
-use super::services;
-use super::slot::{ConnectionSlot, directory, write, write_like};
+use super::slot::{ConnectionSlot, directory, read, restrict, write, write_like};
+use super::{reload, services};
 use crate::Result;
 use crate::local::machine::Machine;
 
@@ -126,20 +128,35 @@ impl Connection {
             .map(|config| config.with_listen(listen));
     }
 
-    /// Returns its configuration, or a new one that suits this machine.
-    pub(crate) fn config_or_new(&self, machine: &Machine, roster: &Roster) -> HaproxyConfig {
-        if let Some(config) = &self.config {
-            return config.clone();
-        }
+    /// Returns a configuration with this version's settings and the operator's latest additions. An
+    /// edited one stays as it is.
+    pub(crate) fn updated_config(
+        &self,
+        machine: &Machine,
+        roster: &Roster,
+    ) -> Result<HaproxyConfig> {
+        let mut generated = match &self.config {
+            Some(config) => match GeneratedConfig::recognize(config) {
+                Some(generated) => generated,
+                None => return Ok(config.clone()),
+            },
+            None => GeneratedConfig::new(
+                self.record.listen,
+                roster.deadline_ms,
+                unsuitable_settings(machine),
+            ),
+        };
 
-        let mut config = HaproxyConfig::new(roster, self.record.listen);
-        if !machine.uses_standard_paths() {
-            config = config.without("user haproxy").without("group haproxy");
+        let path = self.slot.additions_file();
+        generated.additions = read_additions(&path)?;
+        if let Some(address) = generated.shared_address() {
+            return Err(ExitError::failed(format!(
+                "{} listens on {address}, where it would receive some of your baker's requests; \
+                 choose another port",
+                path.display()
+            )));
         }
-        if !Path::new("/etc/resolv.conf").exists() {
-            config = config.without("parse-resolv-conf");
-        }
-        config
+        Ok(generated.render())
     }
 
     /// Writes the files that have changed, unless HAProxy rejects the configuration.
@@ -147,23 +164,18 @@ impl Connection {
     /// The configuration is validated as a draft and then renamed, so that an HAProxy that restarts
     /// at any point finds a valid file. The caller decides whether to reload HAProxy.
     pub(crate) fn save(&self, _lock: &WriteLock) -> Result<()> {
+        self.restrict_copies()?;
+
         let path = self.slot.haproxy_file("cfg");
         let draft = self.slot.haproxy_file("cfg.draft");
-        let old = read(&path)?;
+        let old = read(&path)?.map(HaproxyConfig::new);
         let new = self
             .config
             .as_ref()
-            .map(HaproxyConfig::text)
-            .filter(|text| Some(*text) != old.as_deref());
-        if let Some(text) = new {
-            write_like(&draft, text, &path)?;
-            if let Err(error) = services::validate(&draft) {
-                // The draft inherits any mistake in the operator's file, which is the one to fix.
-                if old.is_some() {
-                    services::validate(&path)?;
-                }
-                return Err(error);
-            }
+            .filter(|new| Some(*new) != old.as_ref());
+        if let Some(new) = new {
+            self.write_config(&draft, new)?;
+            services::validate(&draft).map_err(|error| self.explain_rejection(error))?;
         }
 
         // The record goes first, because the configuration can be rebuilt from it.
@@ -171,14 +183,66 @@ impl Connection {
             &self.slot.record_file(),
             &self.record.encode().map_err(ExitError::io)?,
         )?;
-        if new.is_none() {
-            return Ok(());
-        }
 
-        if let Some(text) = &old {
-            write_like(&self.slot.haproxy_file("cfg.old"), text, &path)?;
+        let Some(new) = new else {
+            return Ok(());
+        };
+
+        // A file that has failed to load must not replace the backup of a working one.
+        if let Some(old) = &old
+            && reload::last_outcome(&self.slot).is_ok()
+        {
+            self.back_up(old, new)?;
         }
         disk::rename(&draft, &path).map_err(ExitError::io)
+    }
+
+    fn back_up(&self, old: &HaproxyConfig, new: &HaproxyConfig) -> Result<()> {
+        // The next change of nodes can come within seconds, so earlier settings get their own file.
+        if !old.differs_only_in_servers(new) {
+            self.write_config(&self.slot.haproxy_file("cfg.old-settings"), old)?;
+        }
+        self.write_config(&self.slot.haproxy_file("cfg.old"), old)
+    }
+
+    /// Catches up with an operator who has restricted a file after we copied it.
+    fn restrict_copies(&self) -> Result<()> {
+        for extension in ["cfg", "cfg.old", "cfg.old-settings", "cfg.draft"] {
+            let path = self.slot.haproxy_file(extension);
+            let Ok(Some(text)) = read(&path) else {
+                continue;
+            };
+
+            restrict(&path, &self.slot.haproxy_file("cfg"))?;
+            if has_additions(&text) {
+                restrict(&path, &self.slot.additions_file())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_config(&self, path: &Path, config: &HaproxyConfig) -> Result<()> {
+        let source = has_additions(config.text()).then(|| self.slot.additions_file());
+        write_like(
+            path,
+            config.text(),
+            &self.slot.haproxy_file("cfg"),
+            source.as_deref(),
+        )
+    }
+
+    /// A draft inherits any mistake in the operator's files, so point to the one to fix.
+    fn explain_rejection(&self, error: ExitError) -> ExitError {
+        let path = self.slot.haproxy_file("cfg");
+        match self.config.as_ref().and_then(GeneratedConfig::recognize) {
+            None => services::validate(&path).err().unwrap_or(error),
+            Some(generated) if generated.additions.is_empty() => error,
+            Some(_) => ExitError::failed(format!(
+                "{error}\nNothing was changed. The draft ends with a copy of your additions, so \
+                 correct {}, and run `quorate connect` again.",
+                self.slot.additions_file().display()
+            )),
+        }
     }
 }
 
@@ -205,6 +269,27 @@ impl WriteLock {
     }
 }
 
+fn unsuitable_settings(machine: &Machine) -> Vec<&'static str> {
+    let mut settings = Vec::new();
+    if !machine.uses_standard_paths() {
+        settings.push(SWITCH_USER);
+    }
+    if !Path::new("/etc/resolv.conf").exists() {
+        settings.push(SYSTEM_NAME_SERVERS);
+    }
+    settings
+}
+
+fn read_additions(path: &Path) -> Result<Additions> {
+    let text = read(path)?.unwrap_or_default();
+    Additions::parse(&text).ok_or_else(|| {
+        ExitError::failed(format!(
+            "{} must start with a section, such as `global` or `listen stats`",
+            path.display()
+        ))
+    })
+}
+
 fn read_record(path: &Path) -> Result<Option<ConnectionRecord>> {
     let Some(text) = read(path)? else {
         return Ok(None);
@@ -223,14 +308,6 @@ fn read_record(path: &Path) -> Result<Option<ConnectionRecord>> {
         );
         ExitError::new(Exit::Damaged, message)
     })
-}
-
-fn read(path: &Path) -> Result<Option<String>> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ExitError::io(disk::with_path_context(path, error))),
-    }
 }
 
 #[cfg(test)]

@@ -2,17 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use node::facts::Roster;
-use node::ops::load_balancers;
-
 use super::record::Node;
 use crate::local::http::NODE_HEADER;
 
-/// Version 0.7.0 recognizes its own file by `MARK`, so the title must keep it.
-const TITLE: &str = "Written by `quorate connect`, which keeps the `server` lines up to date. \
-                     You may change the rest.";
-const MARK: &str = "`quorate connect`, ";
+/// Every version recognizes its own file by this text, so the title must contain it.
+pub(super) const MARK: &str = "`quorate connect`, ";
 
+const OUR_FRONTEND: [&str; 2] = ["frontend", "baker"];
 const OUR_BACKEND: [&str; 2] = ["backend", "quorate"];
 
 /// The keywords that start a section. HAProxy ignores indentation.
@@ -42,8 +38,8 @@ const SECTION_KEYWORDS: &[&str] = &[
 pub(crate) struct HaproxyConfig(String);
 
 impl HaproxyConfig {
-    pub(super) fn new(roster: &Roster, listen: SocketAddr) -> Self {
-        Self(load_balancers::haproxy_config(TITLE, roster)).with_listen(listen)
+    pub(super) const fn new(text: String) -> Self {
+        Self(text)
     }
 
     /// Returns `None` for a file that `quorate connect` didn't write.
@@ -55,8 +51,64 @@ impl HaproxyConfig {
         &self.0
     }
 
-    pub(super) fn without(&self, setting: &str) -> Self {
-        Self(self.0.replace(&format!("    {setting}\n"), ""))
+    /// Returns whether the two files differ at most in their comments and spacing.
+    pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|config| {
+            let lines = config.settings().into_iter().map(|setting| setting.words);
+            lines.filter(|words| !words.is_empty())
+        });
+        own.eq(others)
+    }
+
+    pub(crate) fn differs_only_in_servers(&self, other: &Self) -> bool {
+        self.with_servers(&[])
+            .has_same_settings(&other.with_servers(&[]))
+    }
+
+    pub(super) fn starts_with_section(&self) -> bool {
+        self.settings()
+            .iter()
+            .find_map(|setting| setting.words.first())
+            .is_none_or(|keyword| SECTION_KEYWORDS.contains(keyword))
+    }
+
+    /// Returns the first `timeout server` that is in milliseconds.
+    pub(super) fn server_timeout_ms(&self) -> Option<u64> {
+        self.settings()
+            .iter()
+            .find_map(|setting| match *setting.words {
+                ["timeout", "server", time] => time.strip_suffix("ms")?.parse().ok(),
+                _ => None,
+            })
+    }
+
+    /// Returns the `bind` lines of our frontend that consist of just a TCP address.
+    pub(super) fn plain_bind_lines(&self) -> String {
+        self.select_lines(
+            OUR_FRONTEND,
+            |words| matches!(*words, ["bind", address] if parse_bind(address).is_some()),
+        )
+    }
+
+    /// Returns the `server` lines of our backend that have only our own options.
+    pub(super) fn plain_server_lines(&self) -> String {
+        self.select_lines(OUR_BACKEND, |mut words| {
+            remove_initial_address(&mut words);
+            matches!(
+                *words,
+                ["server", _name, _signer, "check", "port", _ops_port]
+            )
+        })
+    }
+
+    fn select_lines(&self, section: [&str; 2], is_wanted: fn(Vec<&str>) -> bool) -> String {
+        let mut selected = String::new();
+        for (line, setting) in self.0.split_inclusive('\n').zip(self.settings()) {
+            if setting.section == section && setting.comment.is_none() && is_wanted(setting.words) {
+                selected.push_str(line);
+            }
+        }
+        selected
     }
 
     /// Returns the addresses of the frontends that lead to the cluster.

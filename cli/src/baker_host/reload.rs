@@ -4,21 +4,68 @@
 //! worker. If it fails, the old worker carries on, and neither the signal nor systemd says so.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::net::TcpListener;
+use std::path::Path;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use node::exit::ExitError;
 use node::keys::device::listeners::Listener;
+use raft_store::disk;
 
 use super::haproxy_config::HaproxyConfig;
+use super::slot::{ConnectionSlot, read, write};
 use crate::Result;
 use crate::local::process::Process;
 
 /// HAProxy gives up on a reload after two seconds.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs an attempt to load the configuration, and records its outcome for `quorate check`.
+///
+/// The marker exists until an attempt succeeds, so it outlives a process that is stopped halfway.
+pub(crate) fn record(slot: &ConnectionSlot, attempt: impl FnOnce() -> Result<()>) -> Result<()> {
+    let marker = slot.reload_marker();
+    if !marker.exists() {
+        write(&marker, "")?;
+    }
+
+    let version = modified_at(&slot.haproxy_file("cfg"));
+    if let Err(error) = attempt() {
+        // The rest can quote the configuration, which may be more private than the marker.
+        let summary = error.message.lines().next().unwrap_or_default();
+        write(&marker, summary.trim_end_matches(':'))?;
+        // The marker's date identifies the version of the file that has failed.
+        version
+            .and_then(|version| File::open(&marker)?.set_modified(version))
+            .map_err(ExitError::io)?;
+        return Err(error);
+    }
+    disk::remove(&marker).map_err(ExitError::io)
+}
+
+fn modified_at(path: &Path) -> io::Result<SystemTime> {
+    fs::metadata(path)?.modified()
+}
+
+/// Returns the error of the last [recorded](record) attempt, if it failed.
+pub(crate) fn last_outcome(slot: &ConnectionSlot) -> Result<()> {
+    match read(&slot.reload_marker())? {
+        Some(error) if !error.is_empty() => Err(ExitError::failed(error)),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns whether an attempt is unfinished, or the configuration has changed since one failed.
+pub(crate) fn is_outcome_unknown(slot: &ConnectionSlot) -> bool {
+    let Ok(marker) = fs::metadata(slot.reload_marker()) else {
+        return false;
+    };
+    marker.len() == 0 || marker.modified().ok() != modified_at(&slot.haproxy_file("cfg")).ok()
+}
 
 /// Fails if another program has a port that the configuration adds. HAProxy would close its other
 /// ports for two seconds before it gave up, and Octez doesn't retry a refused connection.

@@ -8,16 +8,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use node::exit::ExitError;
-use raft_store::disk;
 use rustix::process::{Pid, Signal, kill_process};
 use tezos::sanitize::shell_quote;
 
-use super::reload;
-use super::slot::{ConnectionSlot, write};
+use super::slot::{ConnectionSlot, unit_file, write};
+use super::{haproxy_unit, reload};
 use crate::Result;
 use crate::local::machine::{Machine, run, systemctl};
 use crate::local::process::Process;
-use crate::local::systemd::has_systemd;
+use crate::local::systemd::{Unit, has_systemd};
 
 pub(crate) const HAPROXY: &str = "/usr/sbin/haproxy";
 pub(crate) const FOLLOWER_UNIT: &str = "quorate-follow.service";
@@ -40,40 +39,37 @@ pub(super) fn validate(config: &Path) -> Result<()> {
 
 /// Starts a load balancer, or reloads it if it is running.
 pub(crate) fn start_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
-    check_can_reload(machine, slot)?;
-    reload::confirm(haproxy_master(machine, slot), || {
-        start_or_reload(machine, slot)
-    })?;
-    disk::remove(&slot.reload_marker()).map_err(ExitError::io)
+    reload::record(slot, || {
+        check_can_reload(machine, slot)?;
+        reload::confirm(haproxy_master(machine, slot), || {
+            start_or_reload(machine, slot)
+        })
+    })
 }
 
 fn start_or_reload(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
-    let config = slot.haproxy_file("cfg");
     if !uses_systemd(machine) {
         return start_daemon(slot);
     }
 
-    let unit = slot.unit_name();
-    // Keep an existing unit, because its header tells operators that they can edit it.
-    if !unit_file(&unit).exists() {
-        let template = include_str!("../../../deploy/haproxy.service");
-        write(
-            &unit_file(&unit),
-            &template.replace("/etc/quorate/haproxy.cfg", &config.to_string_lossy()),
-        )?;
-    }
-    enable(&unit, "reload-or-restart")
+    haproxy_unit::install(slot)?;
+    enable(&slot.unit_name(), "reload-or-restart")
 }
 
-/// Makes a running HAProxy load its configuration, and waits until it has. A unit that the operator
-/// has stopped stays stopped.
+/// Makes a running HAProxy load its configuration, and waits until it has. A unit is never
+/// restarted, and one that the operator has stopped stays stopped.
 pub(crate) fn reload_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
-    reload::confirm(haproxy_master(machine, slot), || {
-        if uses_systemd(machine) {
-            return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
-        }
-        start_daemon(slot)
-    })
+    let master = haproxy_master(machine, slot);
+    if !uses_systemd(machine) {
+        return reload::confirm(master, || start_daemon(slot));
+    }
+
+    // It will read the file when it starts. Until then, nothing disproves an earlier failure.
+    let unit = slot.unit_name();
+    if master.is_none() && matches!(Unit::system(&unit).is_active(), Ok(false)) {
+        return reload::last_outcome(slot);
+    }
+    reload::confirm(master, || systemctl(&format!("reload {unit}")).map(drop))
 }
 
 /// Checks that a reload would succeed, as far as that is possible without trying it.
@@ -139,10 +135,30 @@ fn start_daemon(slot: &ConnectionSlot) -> Result<()> {
     Ok(())
 }
 
+/// Brings the units up to date after a package upgrade. The restarted follower then updates the
+/// configurations.
+pub(crate) fn update_units(machine: &Machine) -> Result<()> {
+    if !uses_systemd(machine) {
+        return Ok(());
+    }
+
+    // One failure must not keep the other units from being updated.
+    let mut results = Vec::from_iter(
+        ConnectionSlot::used(machine)
+            .iter()
+            .map(haproxy_unit::update),
+    );
+    results.push(start_follower());
+    results.into_iter().collect()
+}
+
+pub(crate) fn is_follower_masked() -> bool {
+    unit_file(FOLLOWER_UNIT).is_symlink()
+}
+
 /// Installs and restarts the follower's unit, unless the operator has masked it.
 pub(crate) fn start_follower() -> Result<()> {
-    let path = unit_file(FOLLOWER_UNIT);
-    if path.is_symlink() {
+    if is_follower_masked() {
         return Ok(());
     }
 
@@ -161,7 +177,7 @@ pub(crate) fn start_follower() -> Result<()> {
     // which can change. Operators customize it with `systemctl edit` instead.
     let template = include_str!("../../../deploy/quorate-follow.service");
     write(
-        &path,
+        &unit_file(FOLLOWER_UNIT),
         &template.replace("/usr/bin/quorate", &program.to_string_lossy()),
     )?;
     enable(FOLLOWER_UNIT, "restart")
@@ -213,16 +229,13 @@ fn enable(unit: &str, start_verb: &str) -> Result<()> {
     systemctl(&format!("{start_verb} {unit}")).map(drop)
 }
 
-fn unit_file(unit: &str) -> PathBuf {
-    Path::new("/etc/systemd/system").join(unit)
-}
-
 /// Explains how to make this host forget the slot's cluster.
 pub(crate) fn how_to_disconnect(slot: &ConnectionSlot, machine: &Machine) -> String {
     let mut command = format!(
-        "rm -f {} {}",
+        "rm -f {}* {} {}",
         shell_quote(slot.haproxy_file("cfg")),
-        shell_quote(slot.record_file())
+        shell_quote(slot.record_file()),
+        shell_quote(slot.additions_file())
     );
     if uses_systemd(machine) {
         command = format!("{command} && systemctl disable --now {}", slot.unit_name());

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
+use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,9 @@ use raft_store::disk;
 use super::haproxy_config::HaproxyConfig;
 use crate::Result;
 use crate::local::machine::Machine;
+
+const NEW_FILE_MODE: u32 = 0o644;
+const PERMISSION_BITS: u32 = 0o777;
 
 /// Names the files and the unit of one connection. The first slot has the names that version 0.7.0
 /// used.
@@ -59,6 +63,11 @@ impl ConnectionSlot {
             .join(format!("haproxy{}.{extension}", self.suffix()))
     }
 
+    /// Returns the file with the operator's [additions](super::generated).
+    pub(crate) fn additions_file(&self) -> PathBuf {
+        self.haproxy_file("local.cfg")
+    }
+
     /// Returns the file that exists until HAProxy has loaded a changed configuration. It contains
     /// the reason why the last attempt failed, if it did.
     pub(crate) fn reload_marker(&self) -> PathBuf {
@@ -103,24 +112,74 @@ pub(super) fn directory(machine: &Machine) -> PathBuf {
         .with_file_name("")
 }
 
+pub(crate) fn unit_file(unit: &str) -> PathBuf {
+    Path::new("/etc/systemd/system").join(unit)
+}
+
+/// Returns `None` if the file doesn't exist.
+pub(super) fn read(path: &Path) -> Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(ExitError::io(disk::with_path_context(path, error))),
+    }
+}
+
 /// Writes a file, unless it already has this content. A new file is world-readable.
 pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
-    write_like(path, text, path)
+    write_like(path, text, path, None)
 }
 
 /// Like [`write()`], but takes the owner and mode from `original`, to which the operator may have
-/// added a password.
-pub(super) fn write_like(path: &Path, text: &str, original: &Path) -> Result<()> {
+/// added a password. For the same reason, a text that contains a copy of `source` gets no permission
+/// that `source` lacks.
+pub(super) fn write_like(
+    path: &Path,
+    text: &str,
+    original: &Path,
+    source: Option<&Path>,
+) -> Result<()> {
     let original = fs::metadata(original).ok();
     if !fs::read_to_string(path).is_ok_and(|old| old == text) {
         disk::write_atomically(path, &[text.as_bytes()]).map_err(ExitError::io)?;
     }
 
-    let mut permissions = Permissions::from_mode(0o644);
+    let mut mode = NEW_FILE_MODE;
     if let Some(original) = original {
         // Only root can give a file away, and other users can't have done so either.
         lchown(path, Some(original.uid()), Some(original.gid())).ok();
-        permissions = original.permissions();
+        mode = original.mode();
     }
-    fs::set_permissions(path, permissions).map_err(ExitError::io)
+    set_mode(path, mode, source)
+}
+
+/// Takes away the permissions that `source` lacks from an existing copy of it.
+pub(super) fn restrict(copy: &Path, source: &Path) -> Result<()> {
+    let mode = fs::metadata(copy).map_err(ExitError::io)?.mode();
+    set_mode(copy, mode, Some(source))
+}
+
+fn set_mode(path: &Path, mut mode: u32, source: Option<&Path>) -> Result<()> {
+    let with_path = |error| ExitError::io(disk::with_path_context(path, error));
+    let file = fs::metadata(path).map_err(with_path)?;
+    if let Some(source) = source.and_then(|source| fs::metadata(source).ok()) {
+        mode &= widest_mode_of_copy(source.mode(), file.gid() == source.gid());
+    }
+
+    // Only its owner can change a file's mode, so don't try unless we have to.
+    if mode & PERMISSION_BITS == file.mode() & PERMISSION_BITS {
+        return Ok(());
+    }
+    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(with_path)
+}
+
+const fn widest_mode_of_copy(source_mode: u32, has_same_group: bool) -> u32 {
+    const OWNER: u32 = 0o700;
+    const OTHERS_READ: u32 = 0o004;
+
+    if has_same_group || source_mode & OTHERS_READ != 0 {
+        source_mode | OWNER
+    } else {
+        OWNER
+    }
 }

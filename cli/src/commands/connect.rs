@@ -62,8 +62,8 @@ pub(super) struct ConnectArgs {
     /// You only need this on a host without systemd.
     #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir", "show"])]
     follow: bool,
-    /// Only install and restart the unit that runs `--follow`. The package does this when it is
-    /// upgraded
+    /// Only update the generated units, and restart the one that runs `--follow`. The package does
+    /// this when it is upgraded
     #[arg(long, hide = true, exclusive = true)]
     install_follower: bool,
     /// Don't ask for confirmation
@@ -79,10 +79,7 @@ impl ConnectArgs {
                 return follow::run(machine).await;
             }
             if self.install_follower {
-                if services::uses_systemd(machine) {
-                    services::start_follower()?;
-                }
-                return Ok(());
+                return services::update_units(machine);
             }
             if self.request_key {
                 let inventory = collect_inventory(machine);

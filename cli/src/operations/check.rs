@@ -12,6 +12,7 @@ pub(crate) mod connected;
 pub(crate) mod devices;
 pub(crate) mod finding;
 mod following;
+mod generated_files;
 pub(crate) mod host;
 pub(crate) mod load_balancer;
 mod local_node;

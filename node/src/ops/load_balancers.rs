@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use crate::config::{Config, Times};
 use crate::facts::{Roster, milliseconds};
 
-const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
+/// The template for HAProxy. It starts with a title, and ends with its example servers.
+pub const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../../deploy/nginx.conf");
 /// The first node's address in the templates.
 const EXAMPLE_NODE: &str = "10.0.0.1:6732";
@@ -22,22 +23,9 @@ pub fn update_instructions(config: &Config, hosts: &[(String, &str)]) -> Vec<Str
 }
 
 /// Returns a complete HAProxy configuration that starts with `title` as a comment.
-pub fn haproxy_config(title: &str, roster: &Roster) -> String {
-    // HAProxy waits longer than the request deadline, so that the node's own reply gets through.
-    let timeout =
-        |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
-    let default_timeout = timeout(milliseconds(Times::default().deadline));
-    let template = HAPROXY.replace(&default_timeout, &timeout(roster.deadline_ms));
-
-    // The template starts with its own title, and ends with its example servers.
-    let mut config = format!("# {title}\n");
-    for line in template
-        .lines()
-        .skip(1)
-        .take_while(|line| !line.contains(EXAMPLE_NODE))
-    {
-        config.push_str(&format!("{line}\n"));
-    }
+pub(super) fn haproxy_config(title: &str, roster: &Roster) -> String {
+    let settings = haproxy_settings(HAPROXY, server_timeout_ms(roster.deadline_ms));
+    let mut config = format!("# {title}\n{settings}");
     for node in &roster.nodes {
         config.push_str(&format!(
             "    server {} {} check port {}\n",
@@ -45,6 +33,24 @@ pub fn haproxy_config(title: &str, roster: &Roster) -> String {
         ));
     }
     config
+}
+
+/// HAProxy waits longer than the request deadline, so that the node's own reply gets through.
+pub const fn server_timeout_ms(deadline_ms: u64) -> u64 {
+    deadline_ms.saturating_add(500)
+}
+
+/// Returns everything between a template's title and its servers, with the given `timeout server`.
+pub fn haproxy_settings(template: &str, timeout_ms: u64) -> String {
+    let timeout = |ms: u64| format!("timeout server {ms}ms");
+    let default_ms = server_timeout_ms(milliseconds(Times::default().deadline));
+
+    template
+        .replace(&timeout(default_ms), &timeout(timeout_ms))
+        .split_inclusive('\n')
+        .skip(1)
+        .take_while(|line| !line.contains(EXAMPLE_NODE))
+        .collect()
 }
 
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {

@@ -10,10 +10,10 @@ use test_kit::wait_for_blocking;
 use super::site::{Site, UNATTENDED_SETUP};
 use crate::support::world::PATIENCE;
 
-const CONNECT: &str = "connect 10.0.0.1 --base-dir wallet --listen 10.0.0.10:6732";
+pub(super) const CONNECT: &str = "connect 10.0.0.1 --base-dir wallet --listen 10.0.0.10:6732";
 
 /// Kills `connect --follow` and the load balancers on machine 5 when dropped.
-struct BalancerGuard<'a>(&'a Site);
+pub(super) struct BalancerGuard<'a>(&'a Site);
 
 impl Drop for BalancerGuard<'_> {
     fn drop(&mut self) {
@@ -51,7 +51,7 @@ fn write_wallet(site: &Site, dir: &str, key: &str, port: u16) {
     );
 }
 
-fn start_balancer(site: &Site) -> BalancerGuard<'_> {
+pub(super) fn start_balancer(site: &Site) -> BalancerGuard<'_> {
     test_kit::need("haproxy");
     let balancer = BalancerGuard(site);
     write_wallet(site, "wallet", "$BAKER", 6732);
@@ -71,7 +71,7 @@ fn start_other_cluster(site: &Site, machine: u8) {
 }
 
 /// Waits until a shell command succeeds on the baker host. A timeout shows `follow.log`.
-fn wait_until(site: &Site, condition: &str) {
+pub(super) fn wait_until(site: &Site, condition: &str) {
     wait_for_blocking(condition, PATIENCE, || {
         site.sh(5, &format!("cat follow.log; {condition}"))
     })

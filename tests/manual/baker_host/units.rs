@@ -7,7 +7,7 @@ use super::host::BakerHost;
 use super::{WALLET, key, local_entry};
 use crate::support::manual::block_after;
 
-fn wait_until(host: &BakerHost, condition: &str) {
+pub(super) fn wait_until(host: &BakerHost, condition: &str) {
     host.paste(&format!(
         "timeout 60 sh -c 'until {condition}; do sleep 0.2; done'"
     ));

@@ -53,9 +53,11 @@ pub(crate) enum LocalCode {
 
     // The load balancer
     AddressUnusable,
+    BalancerCustomized,
     BalancerDisabled,
     BalancerDown,
     BalancerOutdated,
+    BalancerUpdatePending,
     ClusterReplaced,
     ClusterUnreachable,
     ConnectionUnreadable,

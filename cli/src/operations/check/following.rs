@@ -6,6 +6,7 @@
 //! the address of its signer API.
 
 use nix::unistd::Uid;
+use node::exit::ExitError;
 use node::facts::{Roster, RosterNode};
 use rules::names::NodeName;
 use status::Severity;
@@ -13,12 +14,13 @@ use status::phrasing::join_with_and;
 use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
+use super::generated_files;
 use super::report::Report;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::record::Node;
 use crate::baker_host::services::{self, FOLLOWER_UNIT};
 use crate::baker_host::trust::{self, Refusal};
-use crate::baker_host::{addresses, nodes};
+use crate::baker_host::{addresses, nodes, reload};
 use crate::local::machine::Machine;
 use crate::local::shell_command::Inspection;
 use crate::local::systemd::Unit;
@@ -84,7 +86,7 @@ pub(super) async fn check(
     let mut known = Vec::new();
     let mut unknown = Vec::new();
     for node in roster.nodes.iter().map(Node::from) {
-        // A `server` line contains an IP address if HAProxy can't resolve the node's host name.
+        // A `server` line contains either the node's host name or its IP address.
         let resolved = addresses::server_for(&node, &servers).await;
         match servers
             .iter()
@@ -114,6 +116,7 @@ pub(super) async fn check(
             unusable_config(machine, connection),
         );
     }
+    report.extend(generated_files::hints(machine, connection, roster));
 
     let stopped = if services::uses_systemd(machine) {
         report.record(
@@ -129,7 +132,12 @@ pub(super) async fn check(
 }
 
 fn unusable_config(machine: &Machine, connection: &Connection) -> Option<Finding> {
-    let error = services::check_can_reload(machine, &connection.slot).err()?;
+    let Err(error) = services::check_can_reload(machine, &connection.slot) else {
+        // HAProxy finds some mistakes only when it loads the file, so an actual failure wins.
+        let error = reload::last_outcome(&connection.slot).err()?;
+        let diagnosis = "The load balancer may not start again with its current configuration";
+        return Some(invalid_config(diagnosis, &error));
+    };
     if !Uid::effective().is_root() && services::uses_systemd(machine) {
         // HAProxy starts as root, and may be able to read files that this user can't.
         let diagnosis = "This user cannot validate the load balancer's configuration";
@@ -138,24 +146,24 @@ fn unusable_config(machine: &Machine, connection: &Connection) -> Option<Finding
     }
 
     let diagnosis = "The load balancer won't start again with its current configuration";
-    Some(
-        Finding::new(LocalCode::ConfigInvalid, Severity::Soon, diagnosis).with_command(
-            format!("{error}\nFix that, and then run"),
-            "quorate connect",
-        ),
+    Some(invalid_config(diagnosis, &error))
+}
+
+fn invalid_config(diagnosis: &str, error: &ExitError) -> Finding {
+    Finding::new(LocalCode::ConfigInvalid, Severity::Soon, diagnosis).with_command(
+        format!("{error}\nFix that, and then run"),
+        "quorate connect",
     )
 }
 
 fn failed_reload(connection: &Connection) -> Option<Finding> {
-    let error = std::fs::read_to_string(connection.slot.reload_marker()).ok()?;
-    if error.is_empty() {
-        return None;
-    }
+    let error = reload::last_outcome(&connection.slot).err()?;
 
-    let diagnosis = "The load balancer has not loaded its current list of nodes";
+    let diagnosis = "The load balancer has not loaded its current configuration";
     let fix = format!(
-        "{error}.\nFix that, or undo your changes to {}. To see the details and try again, run",
-        connection.slot.haproxy_file("cfg").display()
+        "{error}.\nFix that, or undo your changes to {} or {}. To try again, run",
+        connection.slot.haproxy_file("cfg").display(),
+        connection.slot.additions_file().display()
     );
     Some(
         Finding::new(LocalCode::BalancerOutdated, Severity::Soon, diagnosis)
@@ -212,7 +220,14 @@ fn stopped_follower_unit(report: &Report) -> Inspection<Option<Finding>> {
         return Ok(None);
     }
 
-    // The operator has masked the unit, or hasn't run `connect` since version 0.7.0.
+    if services::is_follower_masked() {
+        return Ok(Some(not_following(Severity::Nothing).with_fix(format!(
+            "{FOLLOWER_UNIT} is masked, so run `quorate connect` now, and whenever the nodes or \
+             this host's name server change."
+        ))));
+    }
+
+    // The operator hasn't run `connect` since version 0.7.0.
     if !unit.exists()? {
         return Ok(Some(not_following(Severity::Nothing).with_command(
             format!("To install {FOLLOWER_UNIT}, run"),
@@ -252,7 +267,7 @@ fn not_following(severity: Severity) -> Finding {
     Finding::new(
         LocalCode::FollowerStopped,
         severity,
-        "Nothing updates the load balancer when the nodes change",
+        "Nothing updates the load balancer when the nodes or their addresses change",
     )
 }
 

@@ -116,17 +116,27 @@ pub(super) async fn start(
     roster: &Roster,
 ) -> Result<()> {
     let _progress = Progress::start("Starting the load balancer");
-    let config = connection.config_or_new(machine, roster);
+    let config = connection.updated_config(machine, roster)?;
 
+    let has_follower = services::is_follower_running(machine);
     let mut servers = Vec::new();
     for node in addresses::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
-        servers.push(addresses::server_for(&node, &config.servers()).await);
+        servers.push(if has_follower {
+            addresses::server_for(&node, &config.servers()).await
+        } else {
+            addresses::server_without_follower(&node, &config.servers()).await
+        });
     }
     connection.config = Some(addresses::configure(&config, &servers).await);
 
     let lock = WriteLock::acquire(machine)?;
+    let previous = Connection::load(&connection.slot)?;
     connection.save(&lock)?;
-    services::start_haproxy(machine, &connection.slot)?;
+    if let Err(error) = services::start_haproxy(machine, &connection.slot) {
+        return Err(restore_settings(
+            machine, connection, previous, &lock, error,
+        ));
+    }
     output::paragraph(&format!(
         "HAProxy at {} forwards to {}. Its configuration is in {}.",
         connection.frontend().url,
@@ -142,6 +152,44 @@ pub(super) async fn start(
         output::warning(&error.to_string());
     }
     Ok(())
+}
+
+/// Undoes new settings that HAProxy has failed to load, because they would also keep it from starting
+/// after a reboot. Returns the error to report.
+fn restore_settings(
+    machine: &Machine,
+    connection: &Connection,
+    previous: Option<Connection>,
+    lock: &WriteLock,
+    error: ExitError,
+) -> ExitError {
+    let Some(previous) = previous else {
+        return error;
+    };
+    let Some((working, failed)) = previous.config.zip(connection.config.as_ref()) else {
+        return error;
+    };
+    if working.differs_only_in_servers(failed) {
+        return error;
+    }
+
+    let mut restored = connection.clone();
+    restored.record.listen = previous.record.listen;
+    restored.config = Some(working.with_servers(&failed.servers()));
+
+    let slot = &connection.slot;
+    let outcome = match restored
+        .save(lock)
+        .and_then(|()| services::start_haproxy(machine, slot))
+    {
+        Ok(()) => "The previous settings have been restored".to_owned(),
+        Err(error) => format!("Restoring the previous settings failed too: {error}"),
+    };
+    ExitError::failed(format!(
+        "{error}.\n{outcome}. If you have changed {}, check its addresses and paths, and run \
+         `quorate connect` again.",
+        slot.additions_file().display()
+    ))
 }
 
 /// What has become of the cluster behind an existing load balancer.
@@ -265,8 +313,8 @@ fn with_listen(
         {
             return Err(ExitError::failed(format!(
                 "{} uses the load balancer at {}, so nothing was changed.\n\
-                 To listen on both addresses, add `bind {listen}` to the frontend in {}, and run \
-                 this again.",
+                 To listen on both addresses, add `bind {listen}` below the `bind` line in {}, \
+                 and run this again.",
                 client.wallet.dir.display(),
                 old.record.listen,
                 old.slot.haproxy_file("cfg").display()

@@ -12,16 +12,16 @@ use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use node::exit::{Exit, ExitError};
-use raft_store::disk;
 use status::phrasing::join_with_and;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::Result;
 use crate::baker_host::connection::{Connection, WriteLock};
+use crate::baker_host::generated::GeneratedConfig;
 use crate::baker_host::record::{ConnectionRecord, Node};
-use crate::baker_host::slot::{self, ConnectionSlot};
+use crate::baker_host::slot::ConnectionSlot;
 use crate::baker_host::timing::Prober;
-use crate::baker_host::{addresses, nodes, services, trust};
+use crate::baker_host::{addresses, nodes, reload, services, trust};
 use crate::local::machine::Machine;
 use crate::server_order::{PROBE_INTERVAL, ServerOrder};
 use crate::ui::output::note;
@@ -49,14 +49,7 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
         for slot in ConnectionSlot::used(machine) {
             if !slots.contains(&slot) {
                 slots.push(slot.clone());
-                followers.push(
-                    Follower {
-                        machine,
-                        slot,
-                        failed_reload: Cell::default(),
-                    }
-                    .run(),
-                );
+                followers.push(Follower::new(machine, slot).run());
             }
         }
 
@@ -68,20 +61,74 @@ pub(crate) async fn run(machine: &Machine) -> Result<()> {
 struct Follower<'a> {
     machine: &'a Machine,
     slot: ConnectionSlot,
-    failed_reload: Cell<Option<FailedReload>>,
+    /// Set until HAProxy has loaded our own changes. After a failure of `quorate connect`, we instead
+    /// try once per edit, because repeating that failure could only interrupt the baker.
+    pending_reload: Cell<Option<Backoff>>,
 }
 
 /// A failed reload can interrupt the baker, so each one doubles the wait for the next.
 #[derive(Clone, Copy)]
-struct FailedReload {
-    at: Instant,
+struct Backoff {
+    since: Instant,
     wait: Duration,
 }
 
-impl Follower<'_> {
+impl Backoff {
+    fn immediate() -> Self {
+        Self {
+            since: Instant::now(),
+            wait: Duration::ZERO,
+        }
+    }
+
+    fn after_failure(self) -> Self {
+        Self {
+            since: Instant::now(),
+            wait: self.wait.saturating_mul(2).clamp(INTERVAL, RELOAD_WAIT_MAX),
+        }
+    }
+}
+
+impl<'a> Follower<'a> {
+    fn new(machine: &'a Machine, slot: ConnectionSlot) -> Self {
+        // The previous follower may still have been retrying.
+        let pending_reload = slot.reload_marker().exists().then(Backoff::immediate);
+        Self {
+            machine,
+            slot,
+            pending_reload: Cell::new(pending_reload),
+        }
+    }
+
     async fn run(self) {
+        // This is a separate step, so that we still follow the nodes if HAProxy rejects a setting.
+        if let Err(error) = self.update_settings() {
+            self.log(&error.message);
+        }
+
         // Fetching the node lists can take seconds, especially when a node is slow.
         join(self.follow_membership(), self.demote_slow_nodes()).await;
+    }
+
+    /// Gives a generated configuration this version's settings. Only `quorate connect` reads the
+    /// file of additions, because the operator could be in the middle of editing it.
+    fn update_settings(&self) -> Result<()> {
+        let Some(before) = Connection::load(&self.slot)? else {
+            return Ok(());
+        };
+        let Some(generated) = before.config.as_ref().and_then(GeneratedConfig::recognize) else {
+            return Ok(());
+        };
+
+        let after = Connection {
+            config: Some(generated.render()),
+            ..before.clone()
+        };
+        if after == before {
+            return Ok(());
+        }
+        self.log("updating the file to this version's settings");
+        self.apply(&before, &after)
     }
 
     async fn demote_slow_nodes(&self) {
@@ -167,21 +214,18 @@ impl Follower<'_> {
         let after = Connection {
             slot,
             record,
-            config: Some(addresses::configure(&config, &servers).await),
+            config: Some(config.with_servers(&servers)),
         };
         // Without a record file, `load` derives the record from HAProxy's configuration, and we
         // still have to save it.
-        if after != before
-            || !self.slot.record_file().exists()
-            || self.slot.reload_marker().exists()
-        {
+        if after != before || !self.slot.record_file().exists() || self.needs_reload() {
             self.apply(&before, &after)?;
         }
         Ok(outcome)
     }
 
     /// Saves a changed [connection](Connection), and reloads HAProxy if it doesn't have the current
-    /// servers.
+    /// settings.
     fn apply(&self, before: &Connection, after: &Connection) -> Result<()> {
         // We didn't hold the lock while waiting for the nodes, so `connect` may have run since.
         let lock = WriteLock::acquire(self.machine)?;
@@ -191,42 +235,44 @@ impl Follower<'_> {
             ));
         }
 
-        // The marker outlives us if we are stopped between saving and reloading.
-        let marker = self.slot.reload_marker();
-        if !marker.exists() {
-            if after.servers() == before.servers() {
-                return after.save(&lock);
-            }
-            self.failed_reload.set(None);
-            slot::write(&marker, "")?;
+        if !self.slot.reload_marker().exists() {
+            // `connect` has loaded whatever was pending.
+            self.pending_reload.set(None);
         }
 
-        if let Err(error) = after.save(&lock).and_then(|()| self.reload()) {
-            // The rest can quote the configuration, which may be more private than the marker.
-            let summary = error.message.lines().next().unwrap_or_default();
-            slot::write(&marker, summary.trim_end_matches(':'))?;
-            return Err(error);
+        let configs = before.config.as_ref().zip(after.config.as_ref());
+        let has_changed = configs.is_some_and(|(old, new)| !old.has_same_settings(new));
+        if has_changed && self.pending_reload.get().is_none() {
+            self.pending_reload.set(Some(Backoff::immediate()));
         }
-        disk::remove(&marker).map_err(ExitError::io)
+        if !self.needs_reload() {
+            return after.save(&lock);
+        }
+
+        reload::record(&self.slot, || {
+            after.save(&lock)?;
+            self.reload()
+        })
+    }
+
+    fn needs_reload(&self) -> bool {
+        self.pending_reload.get().is_some() || reload::is_outcome_unknown(&self.slot)
     }
 
     fn reload(&self) -> Result<()> {
         services::check_can_reload(self.machine, &self.slot)?;
 
-        let previous = self.failed_reload.get();
-        if previous.is_some_and(|failed| failed.at.elapsed() < failed.wait) {
+        let pending = self.pending_reload.get();
+        if pending.is_some_and(|backoff| backoff.since.elapsed() < backoff.wait) {
             return Err(ExitError::failed(
                 "HAProxy failed to reload, and the next attempt is pending; see its log",
             ));
         }
 
         let result = services::reload_haproxy(self.machine, &self.slot);
-        let wait = previous.map_or(INTERVAL, |failed| failed.wait.saturating_mul(2));
-        let failure = FailedReload {
-            at: Instant::now(),
-            wait: wait.min(RELOAD_WAIT_MAX),
-        };
-        self.failed_reload.set(result.is_err().then_some(failure));
+        let still_pending = pending.filter(|_| result.is_err());
+        self.pending_reload
+            .set(still_pending.map(Backoff::after_failure));
         result
     }
 }

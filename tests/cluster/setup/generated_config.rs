@@ -1,0 +1,178 @@
+//! Tests how `haproxy.cfg` receives our fixes and the operator's additions. Machine 5 is the baker
+//! host.
+
+use std::{fs, thread};
+
+use tezos::sanitize::shell_quote;
+
+use super::connect::{CONNECT, start_balancer, wait_until};
+use super::site::{Site, UNATTENDED_SETUP};
+use crate::compatibility::builds::release_build;
+
+const FOLLOW: &str = "connect --follow >follow.log 2>&1 &";
+const LEVEL: u32 = 8_012_371;
+
+const ADDITION: &str = "listen mine\n    bind 10.0.0.10:8404\n    http-request return status 200\n";
+const REQUEST_ADDITION: &str = "curl --noproxy '*' -fs http://10.0.0.10:8404/";
+
+fn single_node() -> Site {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site
+}
+
+fn read(site: &Site, file: &str) -> String {
+    fs::read_to_string(site.path(5, file)).unwrap()
+}
+
+/// Returns the file that version 0.8.0 would have written for this site.
+fn config_of_0_8() -> String {
+    let template = include_str!("../../../cli/src/baker_host/released/haproxy-0.8.0.cfg");
+    let (_title, rest) = template.split_once('\n').unwrap();
+    let (rest, _other_servers) = rest.split_once("    server n2").unwrap();
+
+    format!("# Written by `quorate connect`, which keeps the `server` lines up to date.\n{rest}")
+        .replace("    user haproxy\n    group haproxy\n", "")
+        .replace("127.0.0.1:6732", "10.0.0.10:6732")
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn the_follower_updates_an_unedited_file_without_dropping_a_request() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    let current = read(&site, "haproxy.cfg");
+    assert!(site.signs(10, LEVEL));
+
+    // The comment makes `connect` load the old settings instead of replacing them.
+    site.write(5, "haproxy.cfg", &format!("{}# Mine\n", config_of_0_8()));
+    site.script(5, CONNECT).unwrap();
+    site.write(5, "haproxy.cfg", &config_of_0_8());
+    site.wait_for_problem(5, "check", "balancer_update_pending", "haproxy.cfg");
+    let list_workers = || site.sh(5, "pgrep --parent $(cat haproxy.pid)").unwrap();
+    let old_workers = list_workers();
+
+    thread::scope(|scope| {
+        let updating = scope.spawn(|| {
+            site.script(5, FOLLOW).unwrap();
+            wait_until(&site, "grep 'following n1' follow.log");
+        });
+        // This retries server errors, but not a refused or dropped connection.
+        while !updating.is_finished() {
+            assert!(site.signs(10, LEVEL));
+        }
+    });
+
+    assert_eq!(read(&site, "haproxy.cfg"), current);
+    assert_eq!(
+        read(&site, "haproxy.cfg.old-settings"),
+        site.expand(&config_of_0_8())
+    );
+    assert_ne!(list_workers(), old_workers);
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn an_edited_file_keeps_its_settings_and_follows_the_cluster() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+
+    let edited = config_of_0_8().replace("retries 2", "retries 3");
+    site.write(5, "haproxy.cfg", &edited.replace("server n1", "server old"));
+    site.script(5, FOLLOW).unwrap();
+    wait_until(&site, "grep 'following n1' follow.log");
+    assert_eq!(read(&site, "haproxy.cfg"), site.expand(&edited));
+
+    site.script(5, CONNECT).unwrap();
+    assert_eq!(read(&site, "haproxy.cfg"), site.expand(&edited));
+
+    assert!(site.signs(10, LEVEL));
+    let report = site.script(5, "check --json").unwrap();
+    assert!(report.contains("balancer_customized"), "{report}");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn additions_are_validated_stay_private_and_never_block_the_follower() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    let original = read(&site, "haproxy.cfg");
+
+    site.write(5, "haproxy.local.cfg", ADDITION);
+    site.script(5, CONNECT).unwrap();
+    site.sh(5, REQUEST_ADDITION).unwrap();
+
+    site.sh(5, "chmod 600 haproxy.local.cfg").unwrap();
+    site.script(5, CONNECT).unwrap();
+    assert_eq!(site.sh(5, "stat -c %a haproxy.cfg").unwrap(), "600\n");
+
+    let working = read(&site, "haproxy.cfg");
+    for mistake in [
+        "retries 9",
+        "global\n    mistake",
+        "listen same_port\n    bind 10.0.0.10:6732",
+        "listen taken_port\n    bind 10.0.0.10:8732",
+        "global\n    stats socket /missing/admin.sock",
+    ] {
+        site.write(5, "haproxy.local.cfg", mistake);
+        site.fails_with(5, CONNECT, "haproxy.local.cfg");
+        assert_eq!(read(&site, "haproxy.cfg"), working);
+    }
+    assert_eq!(read(&site, "haproxy.cfg.old"), working);
+
+    site.sh(5, "sed -i 's/server n1/server old/' haproxy.cfg")
+        .unwrap();
+    site.script(5, FOLLOW).unwrap();
+    wait_until(&site, "grep 'following n1' follow.log");
+    assert_eq!(read(&site, "haproxy.cfg"), working);
+
+    site.sh(5, "rm haproxy.local.cfg").unwrap();
+    site.script(5, CONNECT).unwrap();
+    assert_eq!(read(&site, "haproxy.cfg"), original);
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn check_never_approves_a_file_that_has_failed_to_load() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    site.script(5, FOLLOW).unwrap();
+    wait_until(&site, "grep 'following n1' follow.log");
+
+    // `haproxy -c` accepts this.
+    site.sh(
+        5,
+        "sed -i '/^global/a stats socket /missing/admin.sock' haproxy.cfg",
+    )
+    .unwrap();
+    site.fails_with(5, CONNECT, "HAProxy failed to reload");
+    assert!(site.signs(10, LEVEL));
+    site.fails_with(5, "check --json", "config_invalid");
+
+    // The follower notices the correction.
+    site.sh(5, "sed -i '/^stats socket/d' haproxy.cfg").unwrap();
+    site.wait_for_output(5, "check --all", "ok: HAProxy can load its configuration");
+}
+
+#[test]
+#[ignore = "in test-rest; needs HAProxy and earlier releases"]
+fn the_load_balancer_survives_a_rollback_to_0_9_and_another_upgrade() {
+    let program = shell_quote(release_build("44b1745f"));
+    let released_connect = format!("{program} --config node.toml {CONNECT}");
+    let site = single_node();
+    site.write(5, "haproxy.local.cfg", ADDITION);
+    let _balancer = start_balancer(&site);
+    let current = read(&site, "haproxy.cfg");
+
+    site.sh(5, "sed -i 's/server n1/server old/' haproxy.cfg")
+        .unwrap();
+    site.sh(5, &released_connect).unwrap();
+    assert_eq!(read(&site, "haproxy.cfg"), current);
+    assert!(site.signs(10, LEVEL));
+    site.sh(5, REQUEST_ADDITION).unwrap();
+
+    site.sh(5, &format!("rm haproxy.cfg && {released_connect}"))
+        .unwrap();
+    site.script(5, CONNECT).unwrap();
+    assert_eq!(read(&site, "haproxy.cfg"), current);
+}
