@@ -115,8 +115,8 @@ spec:
   publishNotReadyAddresses: true
   ports: [{ name: peers, port: 7101 }, { name: ops, port: 7201 }]
 ---
-# Point your baker at http://quorate:6732. A Service doesn't retry, so a request is lost if its node
-# fails while handling it. For retries, use HAProxy with haproxy.cfg.
+# For clients that have their own timeout and retries. Give your baker kubernetes-sidecar.yaml
+# instead: Octez has no default timeout, so one request to a dead worker can stop it indefinitely.
 apiVersion: v1
 kind: Service
 metadata: { name: quorate }

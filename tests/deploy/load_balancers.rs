@@ -17,7 +17,7 @@ use reqwest::StatusCode;
 use rustix::process::Signal;
 use test_kit::{command, wait_for};
 use tezos::Curve;
-use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -382,7 +382,7 @@ async fn nginx_returns_502_while_all_nodes_hang() {
     returns_502_while_all_nodes_hang("nginx").await;
 }
 
-/// Starts a mock node that closes each connection after reading the headers, as if it had crashed.
+/// Starts a mock node that closes the connection after a POST's headers, as if it had crashed.
 /// Returns its address and a channel with the lowercased headers of each POST request.
 async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -401,6 +401,8 @@ async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {
 
             let is_post = headers.first().is_some_and(|line| line.starts_with("post"));
             if !is_post {
+                let response = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+                lines.get_mut().write_all(response).await.ok();
                 continue;
             }
             let Ok(()) = sender.send(headers) else {
@@ -418,20 +420,21 @@ async fn retries_a_request_with_a_late_body(program: &str) {
     let (crashing, mut received) = crashing_node().await;
     let mut nodes = addresses(&world);
     *nodes.first_mut().unwrap() = crashing;
-    let balancer = LoadBalancer::start(&world, program, &nodes, None).await;
-    balancer.wait_for_backend().await;
 
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(5, 0), 1);
     // The second message is close to the size limit. Nodes reject it because it is malformed.
     for (message, status) in [(message, 200), (vec![0; 65_000], 400)] {
+        // nginx avoids the first node for a minute after its crash, so start afresh.
+        let balancer = LoadBalancer::start(&world, program, &nodes, None).await;
+        balancer.wait_for_backend().await;
+
         let request = post(&key, &message);
         let blank_line = request.windows(4).position(|bytes| bytes == b"\r\n\r\n");
         let (headers, body) = request.split_at(blank_line.unwrap() + 4);
 
         let deadline = Deadline::after(PATIENCE);
-        // Loop until a request reaches the first node, which nginx skips for a second after each
-        // failure.
+        // Loop until a request reaches the first node, because nginx rotates through them.
         let headers = loop {
             let mut sent = raw::send(balancer.port, headers).await;
             let early = timeout(BODY_DELAY, received.recv()).await;
@@ -461,6 +464,32 @@ async fn haproxy_retries_a_request_with_a_late_body() {
 #[ignore = "in test-rest; needs nginx"]
 async fn nginx_retries_a_request_with_a_late_body() {
     retries_a_request_with_a_late_body("nginx").await;
+}
+
+/// nginx has no health checks, so every attempt on a frozen node would delay a level.
+#[tokio::test]
+#[ignore = "in test-rest; needs nginx"]
+async fn nginx_still_avoids_a_failed_node_at_the_next_level() {
+    const LEVEL_TIME: Duration = Duration::from_secs(6);
+
+    let world = World::of(&[Curve::Ed25519]).await;
+    let (crashing, received) = crashing_node().await;
+    let mut nodes = addresses(&world);
+    *nodes.first_mut().unwrap() = crashing;
+    let balancer = LoadBalancer::start(&world, "nginx", &nodes, None).await;
+
+    let request_from_every_node = async || {
+        for _ in 0..3 * nodes.len() {
+            let response =
+                raw::exchange(balancer.port, &post(&world.key(Curve::Ed25519), &[0])).await;
+            assert_eq!(response.status, 400, "{response:?}");
+        }
+    };
+    request_from_every_node().await;
+    tokio::time::sleep(LEVEL_TIME).await;
+    request_from_every_node().await;
+
+    assert_eq!(received.len(), 1);
 }
 
 /// After a power cut, the load balancer may start before the DNS server.

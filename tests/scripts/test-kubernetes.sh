@@ -1,6 +1,7 @@
 #!/bin/bash
 # Deploys kubernetes.yaml with the commands in docs/setups/kubernetes.md, and then restarts, evicts and
-# replaces pods while a mock baker signs through the Service. Needs root.
+# replaces pods while a mock baker signs through the Service. A second one uses the sidecar while
+# pods lose their packets. Needs root.
 #
 #   tests/scripts/test-kubernetes.sh IMAGE.tar    the image from `make dist`
 set -euo pipefail
@@ -18,9 +19,12 @@ pods=(quorate-{0,1,2})
 # This is the publicly known `bootstrap1` key from the Tezos sandbox.
 secret=unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
-# `attest LEVEL PAYLOAD` prints the response to one request, and never retries.
+# The pod of the mock baker that is currently signing.
+baker=baker
+# `attest LEVEL PAYLOAD` prints the response to one request, and never retries. After four
+# seconds, a real baker would have lost the level.
 attest='attest() {
-	timeout 5 wget -qO- --header "Content-Type: application/json" "http://quorate:6732/keys/$KEY" \
+	timeout 4 wget -qO- --header "Content-Type: application/json" "http://$SIGNER:6732/keys/$KEY" \
 		--post-data "$(printf \"137a06a770%064d150000%08x00000000%064d\" 0 "$1" "$2")" 2>&1
 }'
 
@@ -32,7 +36,7 @@ diagnose() {
 	set +e
 	kubectl get pods --output wide
 	kubectl logs --selector app=quorate --prefix --tail 10
-	kubectl logs baker --timestamps | grep -v edsig | tail
+	kubectl logs "$baker" --timestamps | grep -v edsig | tail
 	tail -n 30 test.log
 }
 
@@ -70,20 +74,39 @@ leader() {
 # The selector spares the mock baker.
 drain() { kubectl drain --delete-emptydir-data --pod-selector app=quorate "$@"; }
 
-signatures() { kubectl logs baker | grep -c '"signature":"edsig' || true; }
+signatures() { kubectl logs "$baker" | grep -c '"signature":"edsig' || true; }
 
 has_signed() { [ "$(signatures)" -ge "$1" ]; }
+
+expect_signatures() { wait_until has_signed $(($(signatures) + 10)); }
 
 expect_recovery() {
 	wait_until kubectl wait --for=condition=Ready pod "${pods[@]}"
 	wait_until is_fault_tolerant
-	wait_until has_signed $(($(signatures) + 10))
+	expect_signatures
 }
 
 expect_no_failed_requests() {
 	expect_recovery
-	kubectl logs baker >baker.log
+	kubectl logs "$baker" >baker.log
 	if grep -v '"signature":"edsig' baker.log; then fail 'the baker did not receive every signature'; fi
+}
+
+# Runs a command while every packet from or to a pod vanishes, as if its worker had lost power.
+without_packets() { # without_packets POD COMMAND...
+	local address nft
+	address=$(kubectl get pod "$1" --output 'jsonpath={.status.podIP}')
+	nft=(nsenter --net="/run/netns/$(kubectl get pod "$1" --output 'jsonpath={.spec.nodeName}')" /usr/sbin/nft)
+	"${nft[@]}" -f - <<-END
+		table ip outage {
+		  chain sent { type filter hook prerouting priority 0; ip saddr $address drop; }
+		  chain received { type filter hook postrouting priority 0; ip daddr $address drop; }
+		}
+	END
+	# This proves that the fault has taken effect.
+	kubectl wait --for=condition=Ready=false pod "$1"
+	"${@:2}"
+	"${nft[@]}" delete table ip outage
 }
 
 # The cluster has a private /run, which disappears with it.
@@ -103,7 +126,7 @@ kubectl exec quorate-0 -- quorate key enroll $key --role baker --chain NetXdQprc
 wait_until is_fault_tolerant
 
 step 'signing through the Service'
-kubectl run baker --image busybox:local --labels quorate-client=true --env KEY=$key -- sh -c "$attest"'
+kubectl run baker --image busybox:local --labels quorate-client=true --env KEY=$key --env SIGNER=quorate -- sh -c "$attest"'
 	while sleep 0.25; do
 		level=$((level + 1))
 		[ -e /stop ] || echo "$level" $(attest "$level" 0)
@@ -154,3 +177,48 @@ refusal=$(kubectl exec baker -- sh -c "$attest; attest $level 2") && fail 'the c
 [[ $refusal = *' 409 '* ]] || fail "expected a refusal, but received: $refusal"
 kubectl exec baker -- sh -c "$attest; attest $((level + 1)) 1"
 step 'the cluster kept its watermark and is signing again'
+
+step 'signing through the sidecar'
+baker=octez-baker-0
+kubectl create configmap mock-baker --from-literal script="$attest; level=$((level + 1))"'
+	while sleep 0.5; do
+		level=$((level + 1))
+		echo "$level" $(attest "$level" 0)
+	done'
+kubectl apply -f - <<END
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: { name: octez-baker }
+spec:
+  selector: { matchLabels: { app: baker } }
+  template:
+    metadata: { labels: { app: baker } }
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: baker
+          image: busybox:local
+          command: [sh, -c, 'eval "\$script"']
+          env: [{ name: KEY, value: $key }, { name: SIGNER, value: 127.0.0.1 }]
+          envFrom: [{ configMapRef: { name: mock-baker } }]
+END
+cp "$root"/deploy/{haproxy.cfg,kubernetes-sidecar.yaml} deploy
+follow_manual 'kubernetes-sidecar.yaml'
+kubectl rollout status --timeout 3m statefulset/octez-baker
+expect_no_failed_requests
+
+for pod in "${pods[@]}"; do
+	step "dropping the packets of $pod, while $(leader) is the leader"
+	without_packets "$pod" expect_signatures
+	expect_no_failed_requests
+done
+
+step 'deleting each pod in turn, so that it returns at a new address'
+for pod in "${pods[@]}"; do
+	kubectl delete pod "$pod"
+	wait_until is_fault_tolerant
+done
+uses_preferred_pod() { kubectl logs "$baker" -c quorate-haproxy --tail 1 | grep 'quorate/quorate-0 .* 200 '; }
+wait_until uses_preferred_pod
+expect_no_failed_requests
+step "all $(wc -l <baker.log) requests through the sidecar were signed"

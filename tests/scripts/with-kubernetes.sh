@@ -1,6 +1,7 @@
 #!/bin/bash
 # Runs a command against a temporary Kubernetes cluster with three workers. Needs root, but no image
-# registry: each worker has IMAGE.tar and an image named `busybox:local`.
+# registry: each worker has IMAGE.tar and an image named `busybox:local`, which also stands in for
+# HAProxy's.
 #
 #   tests/scripts/with-kubernetes.sh IMAGE.tar COMMAND...    use `bash` to explore with kubectl
 #
@@ -33,14 +34,16 @@ build_busybox_image() (
 	mkdir -p "$dir/busybox/bin"
 	cd "$dir/busybox"
 	cp "$(command -v busybox)" bin
-	for tool in sh sleep timeout wget; do ln -s busybox bin/$tool; done
-	tar -cf layer.tar bin
+	for tool in grep sed sh sleep timeout wget; do ln -s busybox bin/$tool; done
+	cp /usr/sbin/haproxy bin
+	ldd bin/haproxy | grep -o '/[^ ]*' | xargs cp --parents --target-directory .
+	tar -cf layer.tar ./*/
 	cat >config.json <<-END
 		{"architecture": "$(dpkg --print-architecture)", "os": "linux",
 		 "config": {"Env": ["PATH=/bin"], "Cmd": ["sleep", "1d"]},
 		 "rootfs": {"type": "layers", "diff_ids": ["sha256:$(sha256sum layer.tar | cut -c -64)"]}}
 	END
-	echo '[{"Config": "config.json", "RepoTags": ["busybox:local"], "Layers": ["layer.tar"]}]' >manifest.json
+	echo '[{"Config": "config.json", "RepoTags": ["busybox:local", "haproxy:2.6"], "Layers": ["layer.tar"]}]' >manifest.json
 	tar -cf ../busybox.tar config.json manifest.json layer.tar
 )
 
