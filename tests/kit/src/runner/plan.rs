@@ -15,6 +15,9 @@ const MUTANTS: &str = "mutants::";
 /// These keep a core busy, unless they are also in [`IDLES`].
 const COMPUTES: &[&str] = &[MUTANTS, "scenarios::", "simulation::", "examples"];
 
+/// These run three real nodes under load, whose requests time out without enough CPU time.
+const NEEDS_CPU: &[&str] = &["scenarios::run::"];
+
 /// These spend most of their time waiting for a timeout.
 const IDLES: &[&str] = &[
     "e2e::cluster::setup::",
@@ -66,13 +69,17 @@ pub(crate) fn is_long(name: &str) -> bool {
     matches_any(LONG, name)
 }
 
+pub(crate) fn needs_cpu(name: &str) -> bool {
+    matches_any(NEEDS_CPU, name)
+}
+
 fn matches_any(list: &[&str], name: &str) -> bool {
     list.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Checks that every prefix still matches a test, so that a rename can't silently drop a hint.
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
-    let prefixes = [COMPUTES, IDLES, LONG].concat();
+    let prefixes = [COMPUTES, NEEDS_CPU, IDLES, LONG].concat();
 
     for prefix in prefixes {
         // The mutants aren't always built.

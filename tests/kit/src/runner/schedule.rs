@@ -23,6 +23,9 @@ pub(crate) struct Concurrency {
     computing: usize,
     /// For all tests except those that mostly sit out timeouts.
     active: usize,
+    /// Replaces `all` while a test [needs CPU time](plan::needs_cpu). Linux can divide that equally
+    /// between sessions, so a whole cluster gets no more than a unit test.
+    uncrowded: usize,
 }
 
 impl Concurrency {
@@ -33,11 +36,13 @@ impl Concurrency {
             Some(jobs) => Self {
                 all: jobs.get(),
                 active: jobs.get(),
+                uncrowded: jobs.get(),
                 computing: cores,
             },
             None => Self {
                 all: 4 * cores,
                 active: 5 * cores / 2,
+                uncrowded: 2 * cores,
                 computing: cores,
             },
         }
@@ -45,7 +50,9 @@ impl Concurrency {
 
     /// Returns the position of the first waiting test that can start now.
     fn next(self, waiting: &[Test], running: &[Running]) -> Option<usize> {
-        if running.len() >= self.all {
+        let is_crowded = running.len() >= self.uncrowded;
+        let would_starve = |test: &Test| is_crowded && plan::needs_cpu(&test.name);
+        if running.len() >= self.all || running.iter().any(|running| would_starve(&running.test)) {
             return None;
         }
 
@@ -61,7 +68,9 @@ impl Concurrency {
 
         waiting.iter().position(|test| match test.load {
             Load::Last => running.is_empty() && waiting.len() == 1,
-            Load::Computes => active < self.active && computing < self.computing,
+            Load::Computes => {
+                active < self.active && computing < self.computing && !would_starve(test)
+            }
             Load::Waits => active < self.active,
             // Idle tests alone would leave the cores unused.
             Load::Idles => idle < self.active,
@@ -217,6 +226,27 @@ mod tests {
 
         let program = format!("/proc/{}/exe", fs::read_to_string(&id).unwrap().trim());
         until("its child ends", || fs::read_link(&program).is_err()).await;
+    }
+
+    #[test]
+    fn a_scenario_with_real_nodes_shares_a_core_with_only_one_other_test() {
+        const SCENARIO: &str = "scenarios::run::a";
+        const IDLE: &str = "softhsm::pin::a";
+
+        let dir = tempfile::tempdir().unwrap();
+        let test = |name: &str| shell(name, "true", dir.path());
+        let can_start = |name, others: &[&str]| {
+            let start = |name: &&str| test(name).start(&dir.path().join("log")).unwrap();
+            let running = Vec::from_iter(others.iter().map(start));
+            Concurrency::new(1, None)
+                .next(&[test(name)], &running)
+                .is_some()
+        };
+
+        assert!(can_start(SCENARIO, &[IDLE]));
+        assert!(!can_start(SCENARIO, &[IDLE, IDLE]));
+        assert!(!can_start(IDLE, &[SCENARIO, IDLE]));
+        assert!(can_start(IDLE, &["a", IDLE]));
     }
 
     #[tokio::test]
