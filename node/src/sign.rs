@@ -23,7 +23,7 @@ mod decision_log;
 mod forward;
 mod key_holder;
 mod origin;
-mod recorder;
+mod overdue;
 mod sender;
 mod signers;
 mod statistics;
@@ -52,7 +52,7 @@ use self::chain_head::ChainHead;
 use self::context::RequestContext;
 use self::forward::Forwarder;
 use self::origin::Origin;
-use self::recorder::Recorder;
+use self::overdue::{OverdueAttempts, commit_deadline};
 use self::signers::Signers;
 use self::threshold::{ThresholdRequest, ThresholdSigner};
 use crate::admission::Admission;
@@ -77,7 +77,7 @@ pub struct SignPath {
     /// that a flood of them can't delay the others.
     unadmitted_slot: Arc<Mutex<()>>,
     forwarder: Forwarder,
-    recorder: Recorder,
+    overdue: OverdueAttempts,
     metrics: Arc<Metrics>,
     head: ChainHead,
 }
@@ -99,7 +99,7 @@ impl SignPath {
 
         let path = Arc::new(Self {
             forwarder: Forwarder::new(cluster.clone(), times.leader_wait),
-            recorder: Recorder::new(replica.clone()),
+            overdue: OverdueAttempts::default(),
             unadmitted_slot: Arc::default(),
             signers: Signers::new(&cluster, &replica, &keyring),
             threshold: ThresholdSigner::new(&cluster, &replica, &keyring, times.sign_timeout),
@@ -313,7 +313,7 @@ impl SignPath {
 
     /// Checks a request against its key's policy, and signs it if the cluster authorizes it.
     ///
-    /// `Ok` isn't always a decision: threshold signing returns its failures as replies, and the
+    /// `Ok` isn't always a decision: using a grant returns its failures as replies, and the
     /// caller treats both forms alike.
     async fn decide(&self, context: &mut RequestContext<'_>) -> Result<Reply, Failed> {
         // Our state differs from a voter's and may be the wrong one, so it can justify neither a
@@ -432,9 +432,9 @@ impl SignPath {
         };
         let is_threshold_key = threshold_request.is_some();
 
-        // An earlier attempt may have timed out while its signature was being committed. Waiting
-        // for that commit needs no keystore, so it comes before the keystore check.
-        let earlier_attempt = self.recorder.take_over(context);
+        // An earlier attempt may have timed out, but still be in progress. It may no longer need the
+        // keystore, so this comes before the keystore check.
+        let earlier_attempt = self.overdue.take_over(context);
         if let Some(decision) = self.forwarder.while_leading(earlier_attempt).await? {
             return Ok(self.reply_with(decision, context));
         }
@@ -466,8 +466,14 @@ impl SignPath {
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
 
-        self.sign_and_release(grant, threshold_request, context)
-            .await
+        let granted = grant.entry();
+        context.entry = Some(granted);
+
+        let signing = Box::pin(self.sign_and_release(grant, threshold_request, context));
+        match self.overdue.run(signing, granted, context).await {
+            Ok(decision) => Ok(self.reply_with(decision, context)),
+            Err(reply) => Ok(reply),
+        }
     }
 
     /// Uses a grant. A failure leaves its level and round reserved for the same message.
@@ -475,22 +481,17 @@ impl SignPath {
         &self,
         grant: Grant,
         threshold_request: Option<ThresholdRequest<'_>>,
-        context: &mut RequestContext<'_>,
-    ) -> Result<Reply, Failed> {
-        let grant_entry = grant.entry();
-        context.entry = Some(grant_entry);
-
+        context: &RequestContext<'_>,
+    ) -> Result<ReleaseDecision, Reply> {
         let signing = self.sign_grant(grant, threshold_request, context);
-        let signed = match self.metrics.time_stage(Stage::Sign, signing).await {
-            Ok(signed) => signed,
-            Err(reply) => return Ok(reply),
-        };
+        let signed = self.metrics.time_stage(Stage::Sign, signing).await?;
 
-        let release =
-            self.forwarder
-                .while_leading(self.recorder.release(signed, grant_entry, context));
-        let decision = self.metrics.time_stage(Stage::Release, release).await?;
-        Ok(self.reply_with(decision, context))
+        let deadline = commit_deadline(context);
+        let release = self
+            .forwarder
+            .while_leading(self.replica.release(signed, deadline));
+        let decision = self.metrics.time_stage(Stage::Release, release).await;
+        decision.map_err(|error| Failed::from(error).into())
     }
 
     /// Tells the leadership policy that `key` is in use, and which node receives its requests.

@@ -180,7 +180,7 @@ mutants! {
     ElectionInterrupted = "election interrupted",
     /// Send queued entries to a slow disk without waiting for those that are about to follow.
     NoCommitDelay = "no commit delay",
-    /// Ignore the commit that an earlier attempt at the same request has started.
+    /// Ignore an earlier attempt at the same request that is still in progress.
     RetryStartsOver = "retry starts over",
     /// Forget that a second baker received the same message.
     RepeatNotNoted = "bakers: repeat not noted",

@@ -8,6 +8,7 @@ mod faults;
 mod grant;
 mod log;
 mod metrics;
+mod overload;
 mod record;
 mod threshold;
 
