@@ -1,7 +1,7 @@
 //! Tests the life cycle of a cluster: setup, node failures, membership changes and recovery.
 
 mod compromised_node;
-mod damage;
+pub(crate) mod damage;
 mod dead_peers;
 mod dev_command;
 mod lost_history;

@@ -10,6 +10,7 @@ pub mod dev;
 pub mod keys_file;
 pub mod local;
 pub mod migrate;
+pub mod nearby_standby;
 mod operations;
 pub mod recovery;
 pub mod server_order;

@@ -38,7 +38,7 @@ pub(super) async fn failed_start(world: &mut World, id: u64) -> Option<i32> {
 }
 
 /// Flips a bit in place, so a second call repairs the file.
-fn flip(path: &Path) {
+pub(crate) fn flip(path: &Path) {
     let byte = fs::read(path).unwrap()[12] ^ 4;
     let file = fs::File::options().write(true).open(path).unwrap();
     file.write_all_at(&[byte], 12).unwrap();

@@ -1,5 +1,8 @@
 //! The load balancer configurations in `deploy/`, with real load balancers and nodes.
 
+mod failover;
+mod host_conditions;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -52,6 +55,17 @@ impl LoadBalancer {
     /// Starts `program` with a configuration from `deploy/`, after replacing its addresses. Waits
     /// until it answers.
     async fn start(world: &World, program: &str, nodes: &[String], dns: Option<u16>) -> Self {
+        Self::start_edited(world, program, nodes, dns, &[]).await
+    }
+
+    /// Like [`Self::start`], but also replaces the first text of each edit with the second.
+    async fn start_edited(
+        world: &World,
+        program: &str,
+        nodes: &[String],
+        dns: Option<u16>,
+        edits: &[(&str, &str)],
+    ) -> Self {
         let port = Ports::plan(0, 1).unwrap().remove(0).signer;
         let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
         let (file, dns_setting, arguments): (_, _, &[&str]) = match program {
@@ -66,6 +80,9 @@ impl LoadBalancer {
         };
         for (id, node) in (1..).zip(nodes) {
             replace(&format!("10.0.0.{id}:6732"), node);
+        }
+        for (from, to) in edits {
+            replace(from, to);
         }
         replace(":6732", &format!(":{port}"));
         if let Some(dns) = dns {

@@ -56,16 +56,24 @@ pub(crate) async fn try_ports(node: &Node) -> Result<Duration, Vec<u16>> {
     }
 }
 
-/// Sorts the nodes for HAProxy, which sends all requests to the first one that is ready.
-pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
-    let round_trips = join_all(nodes.iter().map(try_ports)).await;
+/// Sorts the nodes for HAProxy, which sends all requests to the first one that is ready. Also returns
+/// the round-trip time of each one that is reachable.
+pub(crate) async fn nearest_first(nodes: Vec<Node>) -> (Vec<Node>, Vec<Option<Duration>>) {
+    let round_trips = join_all(nodes.iter().map(round_trip)).await;
 
     let mut measured: Vec<_> = nodes.into_iter().zip(round_trips).collect();
     measured.sort_by_key(|(_, round_trip)| match round_trip {
-        Ok(time) => time.as_millis() / ROUND_TRIP_STEP_MS,
-        Err(_) => u128::MAX,
+        Some(time) => time.as_millis() / ROUND_TRIP_STEP_MS,
+        None => u128::MAX,
     });
-    measured.into_iter().map(|(node, _)| node).collect()
+    measured.into_iter().unzip()
+}
+
+/// Takes the better of two attempts, so that one lost packet doesn't make a node seem distant.
+async fn round_trip(node: &Node) -> Option<Duration> {
+    let first = try_ports(node).await.ok()?;
+    let second = try_ports(node).await.unwrap_or(first);
+    Some(first.min(second))
 }
 
 /// Returns the `server` entry for a node, given the `current` entries. It has an IP address, unless

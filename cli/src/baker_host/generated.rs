@@ -28,6 +28,7 @@ pub(crate) struct GeneratedConfig {
     bind_lines: String,
     server_lines: String,
     server_timeout_ms: u64,
+    has_nearby_standby: bool,
     /// The template's settings that don't suit this host.
     omitted: Vec<&'static str>,
     pub(super) additions: Additions,
@@ -44,6 +45,7 @@ impl GeneratedConfig {
             bind_lines: bind_line(listen),
             server_lines: String::new(),
             server_timeout_ms: server_timeout_ms(deadline_ms),
+            has_nearby_standby: true,
             omitted,
             additions: Additions::default(),
         }
@@ -59,6 +61,7 @@ impl GeneratedConfig {
             bind_lines: config.plain_bind_lines(),
             server_lines: config.plain_server_lines(),
             server_timeout_ms: config.server_timeout_ms()?,
+            has_nearby_standby: config.has_nearby_standby(),
             omitted: [SWITCH_USER, SYSTEM_NAME_SERVERS]
                 .into_iter()
                 .filter(|setting| !ours.contains(setting))
@@ -94,7 +97,9 @@ impl GeneratedConfig {
     }
 
     fn fill_in(&self, template: &str) -> String {
-        let mut text = haproxy_settings(template, self.server_timeout_ms)
+        let template =
+            HaproxyConfig::new(template.to_owned()).with_nearby_standby(self.has_nearby_standby);
+        let mut text = haproxy_settings(template.text(), self.server_timeout_ms)
             .replace(&bind_line(DEFAULT_ADDRESS), &self.bind_lines);
         for setting in &self.omitted {
             text = text.replace(setting, "");
@@ -198,6 +203,7 @@ mod tests {
 
         for changed in [
             config.with_order(&servers),
+            config.with_nearby_standby(false),
             config.with_servers(&servers[1..]),
             config.with_initial_address("n1", &["10.0.0.9".parse().unwrap()]),
             config.with_listen("10.0.0.9:1".parse().unwrap()),

@@ -11,6 +11,10 @@ pub(super) const MARK: &str = "`quorate connect`, ";
 const OUR_FRONTEND: [&str; 2] = ["frontend", "baker"];
 const OUR_BACKEND: [&str; 2] = ["backend", "quorate"];
 
+/// The two forms of the line that switches the fast failover on or off.
+const NEARBY_STANDBY: &str = "    acl has_nearby_standby nbsrv gt 1\n";
+const NO_NEARBY_STANDBY: &str = "    acl has_nearby_standby always_false\n";
+
 /// The keywords that start a section. HAProxy ignores indentation.
 const SECTION_KEYWORDS: &[&str] = &[
     "acme",
@@ -60,9 +64,26 @@ impl HaproxyConfig {
         own.eq(others)
     }
 
+    /// Returns whether the two files differ at most in their nodes, and in how far away those are.
     pub(crate) fn differs_only_in_servers(&self, other: &Self) -> bool {
-        self.with_servers(&[])
-            .has_same_settings(&other.with_servers(&[]))
+        let [own, others] =
+            [self, other].map(|config| config.with_servers(&[]).with_nearby_standby(true));
+        own.has_same_settings(&others)
+    }
+
+    /// Returns `false` only if the file says so.
+    pub(crate) fn has_nearby_standby(&self) -> bool {
+        !self.0.contains(NO_NEARBY_STANDBY)
+    }
+
+    /// Changes nothing if the operator has removed or rewritten that setting.
+    pub(crate) fn with_nearby_standby(&self, is_nearby: bool) -> Self {
+        let (old, new) = if is_nearby {
+            (NO_NEARBY_STANDBY, NEARBY_STANDBY)
+        } else {
+            (NEARBY_STANDBY, NO_NEARBY_STANDBY)
+        };
+        Self(self.0.replacen(old, new, 1))
     }
 
     pub(super) fn starts_with_section(&self) -> bool {

@@ -373,15 +373,20 @@ fn a_slow_node_is_demoted_even_after_a_failed_reload() {
 
     let request = "curl --noproxy '*' -fsi http://10.0.0.10:6732/authorized_keys";
     let served_by = |node: u8| format!("{request} | grep 'x-quorate-node: n{node}'");
+    let is_first = |node: u8| format!("grep -m 1 '^    server ' haproxy.cfg | grep ' n{node} '");
     let first = (1..=3)
-        .find(|node| site.sh(5, &served_by(*node)).is_ok())
+        .find(|node| site.sh(5, &is_first(*node)).is_ok())
         .unwrap();
 
     let pid = site.pid(first);
     kill_process(pid, Signal::STOP).unwrap();
-    wait_until(&site, "test -s haproxy.reload");
+    wait_until(
+        &site,
+        &format!("! {} && test -s haproxy.reload", is_first(first)),
+    );
     kill_process(pid, Signal::CONT).unwrap();
-    wait_until(&site, &served_by(first));
+    // HAProxy stays with another node until the requests pause.
+    wait_until(&site, &format!("sleep 1.5; {}", served_by(first)));
     site.wait_for_problem(5, "check", "balancer_outdated", "has not loaded");
 
     site.sh(5, "sed -i '/^listen taken/,$ d' haproxy.cfg")

@@ -3,6 +3,7 @@
 
 use std::{fs, thread};
 
+use rustix::process::{Signal, kill_process};
 use tezos::sanitize::shell_quote;
 
 use super::connect::{CONNECT, start_balancer, wait_until};
@@ -69,6 +70,37 @@ fn the_follower_updates_an_unedited_file_without_dropping_a_request() {
         site.expand(&config_of_0_8())
     );
     assert_ne!(list_workers(), old_workers);
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn fast_failover_is_on_only_while_two_nodes_respond_quickly() {
+    const IS_ON: &str = "grep 'acl has_nearby_standby nbsrv' haproxy.cfg";
+    const IS_OFF: &str = "grep 'acl has_nearby_standby always_false' haproxy.cfg";
+
+    let site = Site::of_three();
+    let _balancer = start_balancer(&site);
+    site.script(5, FOLLOW).unwrap();
+    wait_until(&site, "grep 'following n' follow.log");
+
+    let standbys = [2, 3].map(|node| site.pid(node));
+    for pid in standbys {
+        kill_process(pid, Signal::STOP).unwrap();
+    }
+    wait_until(&site, &format!("{IS_OFF} && ! test -e haproxy.reload"));
+    for pid in standbys {
+        kill_process(pid, Signal::CONT).unwrap();
+    }
+
+    site.wait_for_fault_tolerance(1, 1);
+    assert!(site.signs(10, LEVEL));
+
+    // Without the follower, only `connect` can turn it on again.
+    site.sh(5, "kill $(cat follow.pid) && rm follow.pid")
+        .unwrap();
+    let turns_it_on = |_attempt| site.script(5, CONNECT).is_ok() && site.sh(5, IS_ON).is_ok();
+    assert!((0..3).any(turns_it_on));
+    assert!(!site.path(5, "haproxy.cfg.old-settings").exists());
 }
 
 #[test]

@@ -6,11 +6,9 @@ use lossyfs::Survival;
 use node::run::audit::monotonic_us;
 use rand::RngExt as _;
 
-use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::{DiskKind, NODES};
-use crate::real::network::{NEEDS_WITH_FUSE, Routing};
+use crate::real::machine::DiskKind;
 use crate::real::requirement::Requirement;
 use crate::real::scenario::{SCENARIO_TIMEOUT, Scenario};
 use crate::real::world::STEP_TIMEOUT;
@@ -34,15 +32,6 @@ pub(crate) const ALL: &[Scenario] = &[
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
         run: |context| Box::pin(full_disk(context)),
-    },
-    Scenario {
-        name: "all disks nearly full",
-        text: "All three disks have 60 MiB left. The bakers keep receiving signatures through \
-               HAProxy.",
-        needs: NEEDS_WITH_FUSE,
-        expects_violation: false,
-        limit: SCENARIO_TIMEOUT,
-        run: |context| Box::pin(all_nearly_full(context)),
     },
 ];
 
@@ -151,53 +140,6 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.world_mut()?.start(&[node])?;
     context.world_mut()?.wait_until_ready(&[node]).await?;
     context.wait_for_signatures(SIGNATURES_PER_STEP).await
-}
-
-const NEARLY_FULL_FAULT: &str = "all disks nearly full";
-
-/// Little enough for a node to report its disk as full.
-const NEARLY_FULL_BYTES: u64 = 60 << 20;
-
-/// Long enough for HAProxy to drop a node that fails its health checks.
-const HEALTH_CHECK_TIME: Duration = Duration::from_secs(2);
-
-async fn all_nearly_full(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.create_machines(DiskKind::Lossy, &Settings::default())?;
-    context.connect(Routing::Balanced)?;
-    context.create_cluster().await?;
-
-    let began_us = monotonic_us();
-    for node in NODES {
-        context.disk(node)?.enospc_after(NEARLY_FULL_BYTES);
-    }
-    wait_until_all_disks_are_full(context).await?;
-    let proof = "every node reported a full disk";
-    let fault = context.record_fault(began_us, NEARLY_FULL_FAULT, &NODES, proof);
-
-    tokio::time::sleep(HEALTH_CHECK_TIME).await;
-    context.wait_for_signatures(SIGNATURES_PER_STEP).await?;
-
-    for node in NODES {
-        context.disk(node)?.clear_space_limit();
-    }
-    context.record_fault_end(fault);
-    Ok(())
-}
-
-async fn wait_until_all_disks_are_full(context: &ScenarioContext) -> Result<(), ScenarioError> {
-    let world = context.world()?;
-    let check = || async {
-        let status = world.status(1).await.map_err(|error| error.to_string())?;
-        let warnings = status.warnings.join("\n");
-        if warnings.matches(" is full").count() < NODES.len() {
-            return Err(warnings);
-        }
-        Ok(())
-    };
-
-    cli::dev::deadline::wait_for("three full disks", STEP_TIMEOUT, check)
-        .await
-        .map_err(|error| ScenarioError::no_effect(NEARLY_FULL_FAULT, error))
 }
 
 /// Waits until another node is the leader.

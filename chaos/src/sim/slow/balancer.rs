@@ -1,10 +1,12 @@
 //! Models HAProxy on the baker host, as `deploy/haproxy.cfg` configures it and `connect --follow`
 //! reorders it.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cli::nearby_standby::StandbyWatch;
 use cli::server_order::{PROBE_INTERVAL, ServerOrder};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -32,10 +34,68 @@ const FALL: u32 = 3;
 const RISE: u32 = 2;
 const RETRIES: u32 = 2;
 
+/// The timeout for fetching the authorized keys, unless the previous fetch exceeded `SLOW_FETCH`.
+const FETCH_TIMEOUT: Duration = ms(600);
+const SLOW_FETCH: Duration = ms(250);
+
+/// How long the stick table keeps an unused entry.
+const STICK_EXPIRY: Duration = Duration::from_secs(1);
+/// A request that takes longer also stores its server under the minute in which it ends.
+const LONG_WAIT: Duration = ms(1_500);
+
 pub(super) struct Balancer {
-    /// In order of preference.
-    servers: Arc<Mutex<Vec<Arc<Server>>>>,
+    world: Arc<World>,
+    process: Arc<Mutex<Process>>,
     _checks: JoinSet<()>,
+}
+
+/// The part of HAProxy that a reload replaces.
+struct Process {
+    /// In order of preference.
+    servers: Vec<Arc<Server>>,
+    /// The server that answered last in each minute, and when that entry was last used.
+    stick_table: BTreeMap<u64, (Machine, Instant)>,
+    last_fetch: Duration,
+    has_nearby_standby: bool,
+}
+
+impl Process {
+    const fn new(servers: Vec<Arc<Server>>, has_nearby_standby: bool) -> Self {
+        Self {
+            servers,
+            stick_table: BTreeMap::new(),
+            last_fetch: Duration::ZERO,
+            has_nearby_standby,
+        }
+    }
+
+    fn uses_fast_failover(&self) -> bool {
+        let ready = self
+            .servers
+            .iter()
+            .filter(|server| !server.health.lock().is_down);
+        self.has_nearby_standby && ready.count() > 1
+    }
+
+    fn sticky_server(&mut self, minute: u64) -> Option<Machine> {
+        if !self.uses_fast_failover() {
+            return None;
+        }
+
+        self.stick_table
+            .retain(|_, (_, used)| used.elapsed() < STICK_EXPIRY);
+        let (machine, used) = self.stick_table.get_mut(&minute)?;
+        *used = Instant::now();
+        Some(*machine)
+    }
+
+    fn fetch_timeout(&self) -> Duration {
+        if self.last_fetch > SLOW_FETCH || !self.uses_fast_failover() {
+            SERVER_TIMEOUT
+        } else {
+            FETCH_TIMEOUT
+        }
+    }
 }
 
 impl Balancer {
@@ -53,10 +113,11 @@ impl Balancer {
             servers.push(server);
         }
 
-        let servers = Arc::new(Mutex::new(servers));
-        checks.spawn(demote_slow_servers(Arc::clone(&servers)));
+        let process = Arc::new(Mutex::new(Process::new(servers, true)));
+        checks.spawn(follow_response_times(Arc::clone(&process)));
         Self {
-            servers,
+            world: Arc::clone(world),
+            process,
             _checks: checks,
         }
     }
@@ -68,48 +129,96 @@ impl Balancer {
         request: Option<&SigningRequest>,
         attempts: &mut Vec<String>,
     ) -> u16 {
-        let servers = self.servers.lock().clone();
+        let began = Instant::now();
+        let minute = self.minute();
+        let sticky = self.process.lock().sticky_server(minute);
+        let answer = self.try_servers(request, sticky, attempts).await;
+
+        let mut process = self.process.lock();
+        if request.is_none() {
+            process.last_fetch = began.elapsed();
+        }
+        let Some((machine, status)) = answer else {
+            return BAD_GATEWAY;
+        };
+
+        let entry = (machine, Instant::now());
+        process.stick_table.insert(minute, entry);
+        if began.elapsed() > LONG_WAIT {
+            process.stick_table.insert(self.minute(), entry);
+        }
+        status
+    }
+
+    /// Returns the response that HAProxy passes on, if any, and the server that sent it.
+    async fn try_servers(
+        &self,
+        request: Option<&SigningRequest>,
+        mut sticky: Option<Machine>,
+        attempts: &mut Vec<String>,
+    ) -> Option<(Machine, u16)> {
+        let servers = self.process.lock().servers.clone();
+        let fetch_timeout = self.process.lock().fetch_timeout();
+
         let mut previous = None;
-        for _ in 0..=RETRIES {
-            // A redispatch avoids only the server that has just failed.
+        for retry in 0..=RETRIES {
+            // A redispatch ignores the stick table, and avoids only the server that has just failed.
+            let preferred = sticky.take();
             let ready = servers
                 .iter()
                 .filter(|server| !server.health.lock().is_down);
-            let Some(server) = ready.min_by_key(|server| Some(server.machine) == previous) else {
+            let Some(server) = ready.min_by_key(|server| {
+                let machine = Some(server.machine);
+                (machine == previous, machine != preferred)
+            }) else {
                 attempts.push("none ready".to_owned());
                 break;
             };
             previous = Some(server.machine);
 
-            let response = server.forward(request).await;
+            let response = server.forward(request, fetch_timeout).await;
             let summary = match response {
                 Ok(status) => status.to_string(),
                 Err(reason) => reason.to_owned(),
             };
             attempts.push(format!("n{}:{summary}", server.machine.0));
-            match response {
-                Ok(BAD_GATEWAY) | Err(_) => {}
-                Ok(status) => return status,
+            if let Ok(status) = response
+                && (status != BAD_GATEWAY || retry == RETRIES)
+            {
+                return Some((server.machine, status));
             }
         }
-        BAD_GATEWAY
+        None
+    }
+
+    fn minute(&self) -> u64 {
+        // The seed shifts the clock, so that a minute can begin at any point of a fault.
+        let seconds = self.world.history.elapsed().as_secs();
+        seconds.wrapping_add(self.world.plan.seed) / 60
     }
 }
 
-async fn demote_slow_servers(servers: Arc<Mutex<Vec<Arc<Server>>>>) {
+async fn follow_response_times(process: Arc<Mutex<Process>>) {
     let mut order = ServerOrder::default();
+    let mut standby = StandbyWatch::default();
     let mut rounds = interval(PROBE_INTERVAL);
     loop {
         rounds.tick().await;
-        let current = servers.lock().clone();
-        let probes = join_all(current.iter().map(|server| server.probe())).await;
+        let mut servers = process.lock().servers.clone();
+        let probes = join_all(servers.iter().map(|server| server.probe())).await;
 
         let machines = order.update(&probes);
-        servers.lock().sort_by_key(|server| {
+        let rank = |server: &Arc<Server>| {
             machines
                 .iter()
                 .position(|machine| *machine == server.machine)
-        });
+        };
+        let was_nearby = process.lock().has_nearby_standby;
+        let is_nearby = standby.update(&probes).unwrap_or(was_nearby);
+        if !servers.is_sorted_by_key(rank) || is_nearby != was_nearby {
+            servers.sort_by_key(rank);
+            *process.lock() = Process::new(servers, is_nearby);
+        }
     }
 }
 
@@ -182,7 +291,11 @@ impl Server {
         (self.machine, time.unwrap_or(Some(PROBE_INTERVAL)))
     }
 
-    async fn forward(&self, request: Option<&SigningRequest>) -> Result<u16, &'static str> {
+    async fn forward(
+        &self,
+        request: Option<&SigningRequest>,
+        fetch_timeout: Duration,
+    ) -> Result<u16, &'static str> {
         if !self.connect().await {
             self.health.lock().record_failed_connection();
             return Err("unreachable");
@@ -191,7 +304,7 @@ impl Server {
             return self.post(request).await;
         }
 
-        let node = self.exchange(SERVER_TIMEOUT, self.scheduled()).await;
+        let node = self.exchange(fetch_timeout, self.scheduled()).await;
         node.ok_or("timeout")?.map(|_| 200).ok_or("reset")
     }
 

@@ -28,7 +28,7 @@ fn config_hint(machine: &Machine, connection: &Connection, roster: &Roster) -> O
 
     if GeneratedConfig::recognize(config).is_none() {
         let diagnosis = format!(
-            "{} has been edited, so Quorate updates only its list of nodes",
+            "{} has been edited, so Quorate updates only the lines that describe the nodes",
             path.display()
         );
         return Some(customized(diagnosis).with_fix(format!(

@@ -19,6 +19,7 @@ use crate::baker_host::{addresses, nodes, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::active_signers;
 use crate::local::wallets::Wallet;
+use crate::nearby_standby::{self, has_nearby_standby};
 use crate::ui::{Progress, Prompt, output};
 
 /// How many ports to try, starting at the default one.
@@ -118,9 +119,13 @@ pub(super) async fn start(
     let _progress = Progress::start("Starting the load balancer");
     let config = connection.updated_config(machine, roster)?;
 
+    let (nodes, round_trips) =
+        addresses::nearest_first(roster.nodes.iter().map(Node::from).collect()).await;
+    let config = config.with_nearby_standby(has_nearby_standby(&round_trips));
+
     let has_follower = services::is_follower_running(machine);
     let mut servers = Vec::new();
-    for node in addresses::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
+    for node in nodes {
         servers.push(if has_follower {
             addresses::server_for(&node, &config.servers()).await
         } else {
@@ -143,6 +148,9 @@ pub(super) async fn start(
         join_with_and(servers.iter().map(|server| &server.name)),
         connection.slot.haproxy_file("cfg").display()
     ));
+    if !config.has_nearby_standby() {
+        output::paragraph(&format!("For now, {}.", nearby_standby::describe(false)));
+    }
 
     // The baker can work without the follower, so carry on. The final check reports that it isn't
     // running.

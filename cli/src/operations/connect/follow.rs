@@ -2,7 +2,8 @@
 //! clusters.
 //!
 //! In each round, we ask the trusted nodes for their signed node lists, and adopt the list that a
-//! majority of them vouch for. In between, we time the nodes, and move a slow one to the back.
+//! majority of them vouch for. In between, we time the nodes, move a slow one to the back, and tell
+//! HAProxy whether a second node is nearby.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use crate::baker_host::slot::ConnectionSlot;
 use crate::baker_host::timing::Prober;
 use crate::baker_host::{addresses, nodes, reload, services, trust};
 use crate::local::machine::Machine;
+use crate::nearby_standby::{self, StandbyWatch};
 use crate::server_order::{PROBE_INTERVAL, ServerOrder};
 use crate::ui::output::note;
 
@@ -107,7 +109,7 @@ impl<'a> Follower<'a> {
         }
 
         // Fetching the node lists can take seconds, especially when a node is slow.
-        join(self.follow_membership(), self.demote_slow_nodes()).await;
+        join(self.follow_membership(), self.follow_response_times()).await;
     }
 
     /// Gives a generated configuration this version's settings. Only `quorate connect` reads the
@@ -131,9 +133,10 @@ impl<'a> Follower<'a> {
         self.apply(&before, &after)
     }
 
-    async fn demote_slow_nodes(&self) {
+    async fn follow_response_times(&self) {
         let mut prober = Prober::default();
         let mut order = ServerOrder::default();
+        let mut standby = StandbyWatch::default();
         let mut rounds = interval(PROBE_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -142,22 +145,34 @@ impl<'a> Follower<'a> {
             let Ok(Some(before)) = Connection::load(&self.slot) else {
                 continue;
             };
-            let servers = order.update(&prober.time_all(before.servers()).await);
-            if servers == before.servers() {
+            let Some(mut config) = before.config.clone() else {
                 continue;
+            };
+
+            let probes = prober.time_all(config.servers()).await;
+            let servers = order.update(&probes);
+            if servers != config.servers() {
+                config = config.with_order(&servers);
+                let names = join_with_and(servers.iter().map(|server| &server.name));
+                self.log(&format!(
+                    "response times have changed; reordering the nodes to {names}"
+                ));
+            }
+
+            if let Some(is_nearby) = standby.update(&probes)
+                && config.with_nearby_standby(is_nearby) != config
+            {
+                config = config.with_nearby_standby(is_nearby);
+                self.log(&nearby_standby::describe(is_nearby));
             }
 
             let after = Connection {
-                config: before
-                    .config
-                    .as_ref()
-                    .map(|config| config.with_order(&servers)),
+                config: Some(config),
                 ..before.clone()
             };
-            let names = join_with_and(servers.iter().map(|server| &server.name));
-            self.log(&format!(
-                "response times have changed; reordering the nodes to {names}"
-            ));
+            if after == before {
+                continue;
+            }
             if let Err(error) = self.apply(&before, &after) {
                 self.log(&error.message);
                 sleep(INTERVAL).await;
@@ -322,7 +337,8 @@ async fn servers_for(record: &ConnectionRecord, current: Vec<Node>) -> Vec<Node>
             .position(|old| old.name == server.name)
             .unwrap_or(usize::MAX)
     });
-    addresses::nearest_first(servers).await
+    let (servers, _round_trips) = addresses::nearest_first(servers).await;
+    servers
 }
 
 /// Follows DNS changes, but otherwise leaves the entries alone, because the operator may have
