@@ -1,20 +1,26 @@
 //! What an Octez baker asks of its signer at each level. The simulator, the soak test and the
 //! benchmark all judge availability by this description.
 //!
-//! Before every signature, the baker fetches the authorized keys, and it then sends an
-//! authenticated request. Each of those opens a new connection, so the three signatures of a tz4
-//! baker cost twelve round trips to a node, in addition to their commits.
+//! The baker requests its votes back to back. Before every signature, it fetches the authorized
+//! keys, and it then sends an authenticated request. Each of those opens a new connection, so the
+//! three signatures of a tz4 baker cost twelve round trips to a node, in addition to their commits.
 
 use std::time::Duration;
 
 use serde::Serialize;
 use tezos::Kind;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-/// The time between levels, which is also the deadline for all of a level's signatures.
+/// The time between levels.
 pub(crate) const LEVEL_TIME: Duration = Duration::from_secs(6);
-/// The time between a level's preattestation and its attestations.
-pub(crate) const QUORUM_TIME: Duration = Duration::from_secs(1);
+
+/// The next proposer collects the attestations about this long after a level begins.
+pub(crate) const COLLECTION_TIME: Duration = Duration::from_secs(5);
+/// What remains of that for the signer, if the block and the votes need a second to travel.
+pub(crate) const LAN_BUDGET: Duration = Duration::from_secs(4);
+
+/// Octez never gives up on a request. A benchmark waits this long, to show how late a level was.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Octez retries only after this status, and waits one step longer each time.
 pub(crate) const BAD_GATEWAY: u16 = 502;
@@ -66,15 +72,26 @@ pub(crate) trait Signer {
 pub(crate) struct LevelResult {
     /// How long the baker spent waiting for the signer.
     pub(crate) waited: Duration,
-    /// Why the level was lost, if it was.
+    /// Why a signature is missing, if one is.
     pub(crate) error: Option<String>,
     /// How many of the steps succeeded.
     pub(crate) signed: usize,
 }
 
-/// Returns the end of a level that begins now.
-pub(crate) fn level_deadline() -> Instant {
-    after(LEVEL_TIME)
+impl LevelResult {
+    pub(crate) fn is_lost(&self, budget: Duration) -> bool {
+        self.error.is_some() || self.waited > budget
+    }
+}
+
+/// Returns how long a benchmark's level can wait before it counts as lost. Distant nodes can use
+/// up the LAN's budget on round trips alone, so their levels have until the collection.
+pub(crate) const fn budget(round_trip_ms: u64) -> Duration {
+    if round_trip_ms == 0 {
+        LAN_BUDGET
+    } else {
+        COLLECTION_TIME
+    }
 }
 
 /// Requests a level's signatures one after another.
@@ -94,9 +111,6 @@ pub(crate) async fn bake_level(
         }
 
         result.signed = result.signed.saturating_add(1);
-        if step == Step::Preattestation {
-            sleep_until(after(QUORUM_TIME).min(deadline)).await;
-        }
     }
     result
 }
@@ -122,7 +136,7 @@ async fn send_with_retries(signer: &impl Signer, request: Request, deadline: Ins
     response
 }
 
-fn after(time: Duration) -> Instant {
+pub(crate) fn after(time: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(time).unwrap_or(now)
 }
@@ -146,6 +160,17 @@ mod tests {
                 text: String::new(),
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn votes_are_requested_back_to_back() {
+        let signer = FixedStatus {
+            status: 200,
+            requests: Cell::new(0),
+        };
+        let began = Instant::now();
+        let result = bake_level(&signer, &Step::VOTES, after(LAN_BUDGET)).await;
+        assert_eq!((result.signed, began.elapsed()), (3, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]

@@ -50,14 +50,17 @@ pub struct Args {
     /// Number of times to measure each kind of failover [default: 20; 0 with --quick]
     #[arg(long, value_name = "N")]
     pub failovers: Option<usize>,
-    /// Number of times to measure each fault through HAProxy, as a baker sees it. Needs root
-    /// [default: 5; 0 with --quick]
+    /// Number of times to measure each fault through HAProxy, as a baker sees it, on a LAN and at
+    /// 300 ms. Needs root [default: 5; 0 with --quick]
     #[arg(long, value_name = "N")]
     pub trials: Option<usize>,
     /// Measure a burst of votes with each of these numbers of tz4 keys. Needs HAProxy [default:
     /// 200,1000; none with --quick]
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(2..=1024))]
     pub burst: Vec<u16>,
+    /// Repeat each burst with every node limited to each of these percentages of one core. Needs root
+    #[arg(long, value_name = "PERCENT", value_delimiter = ',', requires = "burst", value_parser = clap::value_parser!(u32).range(1..))]
+    pub cpu_limit: Vec<u32>,
     /// Measure the daily footprint over this many 6-second levels, idle and baking [default: 10; 0
     /// with --quick]
     #[arg(long, value_name = "N")]
@@ -191,22 +194,22 @@ async fn measure_levels(args: &Args) -> Result<(), Error> {
 
     fs::create_dir_all(results_dir())?;
     screen::line(table::LEVELS_HEADER);
-    let lan = args.round_trip.is_empty().then_some(0);
-    for round_trip_ms in args.round_trip.iter().copied().chain(lan) {
+    let round_trips = match args.round_trip.as_slice() {
+        [] => &[0, 300],
+        round_trips => round_trips,
+    };
+    for &round_trip_ms in round_trips {
         for (program, name) in args.programs()? {
             let dir = TempDir::with_prefix_in("bench-", results_dir())?;
-            let benchmark = levels::Benchmark {
+            let setup = levels::Setup {
                 program: &program.canonicalize()?,
                 directory: &dir.path().canonicalize()?,
                 round_trip_ms,
                 loss_percent: args.loss_at(round_trip_ms),
-                trials,
             };
-            screen::line(&table::levels(
-                round_trip_ms,
-                &Box::pin(benchmark.run()).await?,
-                &name,
-            ));
+            for situation in Box::pin(levels::measure(&setup, trials)).await? {
+                screen::line(&table::situation(round_trip_ms, &situation, &name));
+            }
         }
     }
     screen::line("");
@@ -227,8 +230,11 @@ async fn measure_bursts(args: &Args) -> Result<(), Error> {
     screen::line(table::BURST_HEADER);
     for &keys in sizes {
         for (program, name) in args.programs()? {
-            let burst = burst::measure(&program, keys, args.ext4).await?;
-            screen::line(&table::burst(&burst, &name));
+            let mut benchmark = burst::Benchmark::start(&program, keys, args.ext4).await?;
+            let limits = args.cpu_limit.iter().copied().map(Some);
+            for cpu_percent in [None].into_iter().chain(limits) {
+                screen::line(&table::burst(&benchmark.measure(cpu_percent).await?, &name));
+            }
         }
     }
     screen::line("");

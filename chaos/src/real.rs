@@ -7,7 +7,7 @@ mod audit;
 mod baker;
 mod config;
 mod context;
-mod control_group;
+pub(crate) mod control_group;
 mod copies;
 pub(crate) mod distance;
 mod error;

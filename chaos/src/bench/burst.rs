@@ -1,6 +1,6 @@
 //! Measures a baker with many tz4 delegates, which all vote at the same moment through HAProxy.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -18,9 +18,10 @@ use super::cluster::start_without_keys;
 use super::counters::process_status;
 use super::disks::Disks;
 use super::load::cpu_time_ms;
-use super::lower_bound::{LowerBound, elapsed_ms};
+use super::lower_bound::LowerBound;
 use super::{Error, percentile};
-use crate::baker::{Step, bake_level, level_deadline};
+use crate::baker::{LEVEL_TIME, LevelResult, PATIENCE, Step, after, bake_level};
+use crate::real::control_group::ControlGroup;
 use crate::real::test_keys::{BAKER_PUBLIC_KEY, CHAIN, FIRST_LEVEL, TestKey};
 use crate::real::tz4_baker::Tz4Baker;
 
@@ -31,75 +32,134 @@ const LEVELS: usize = 5;
 const DELEGATES_PER_BATCH: usize = 25;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The times are medians, and the counts are totals over all levels.
+/// HAProxy logs just the number of retries of each request to this file.
+const RETRY_LOG: &str = "haproxy.log";
+
+/// The counts are totals over all levels.
 pub(super) struct Burst {
     pub(super) keys: u16,
+    pub(super) cpu_percent: Option<u32>,
     pub(super) lower_bound_ms: f64,
-    pub(super) last_attestation_ms: f64,
+    /// From the first request of each level to its last response.
+    pub(super) level_times: Vec<Duration>,
+    /// One for each delegate and level.
+    pub(super) results: Vec<LevelResult>,
     /// This and the next two figures are the leader's.
     pub(super) cpu_ms_per_signature: f64,
     pub(super) threads: f64,
     pub(super) peak_memory_mb: f64,
-    pub(super) bad_gateways: usize,
-    pub(super) lost_votes: usize,
+    pub(super) retries: usize,
     pub(super) elections: u64,
 }
 
-/// Bakes a few levels with this many keys, half of which are companions.
-pub(super) async fn measure(program: &Path, keys: u16, ext4: bool) -> Result<Burst, Error> {
-    let disks = Disks::create(ext4)?;
-    let cluster = start_without_keys(program, &disks).await?;
-    let delegates = add_delegates(&cluster, &disks, keys / 2).await?;
-    let (_haproxy, url) = start_haproxy(&cluster, &disks).await?;
-    let bakers = delegates
-        .iter()
-        .map(|[consensus, companion]| Tz4Baker::with_own_journal(&url, consensus, companion))
-        .collect::<Result<Vec<_>, _>>()?;
+pub(super) struct Benchmark {
+    keys: u16,
+    bakers: Vec<Tz4Baker>,
+    next_level: u32,
+    _haproxy: Child,
+    cluster: Cluster,
+    /// This comes last, so that the nodes exit before their disks are removed.
+    disks: Disks,
+}
 
-    let mut lower_bound = LowerBound::new(Curve::Bls12_381)?;
-    lower_bound.measure(disks.path())?;
+impl Benchmark {
+    /// Starts a cluster with this many keys, half of which are companions.
+    pub(super) async fn start(program: &Path, keys: u16, ext4: bool) -> Result<Self, Error> {
+        let disks = Disks::create(ext4)?;
+        let cluster = start_without_keys(program, &disks).await?;
+        let delegates = add_delegates(&cluster, &disks, keys / 2).await?;
+        let (haproxy, url) = start_haproxy(&cluster, &disks).await?;
+        let bakers = delegates
+            .iter()
+            .map(|[consensus, companion]| Tz4Baker::with_own_journal(&url, consensus, companion))
+            .collect::<Result<_, _>>()?;
 
-    let leader = cluster.leader().await?;
-    let pid = cluster.get(leader)?.pid().ok_or("the leader has exited")?;
-    let first_term = cluster.status(leader).await?.term;
-
-    let mut waits = Vec::new();
-    let mut cpu_times = Vec::new();
-    let mut results = Vec::new();
-    for level in (FIRST_LEVEL..).take(LEVELS).filter_map(Level::new) {
-        let deadline = level_deadline();
-        let vote = |steps: &'static [Step]| {
-            join_all(bakers.iter().map(move |baker| async move {
-                let requests = baker.requests(LevelRound::new(level, Round::ZERO));
-                bake_level(&requests, steps, deadline).await
-            }))
-        };
-
-        let cpu_before = cpu_time_ms(pid)?;
-        results.extend(vote(&[Step::Preattestation]).await);
-        let began = Instant::now();
-        results.extend(vote(&[Step::Attestation, Step::Companion]).await);
-        waits.push(elapsed_ms(began));
-        cpu_times.push(cpu_time_ms(pid)? - cpu_before);
-        sleep_until(deadline).await;
+        Ok(Self {
+            keys,
+            bakers,
+            next_level: FIRST_LEVEL,
+            _haproxy: haproxy,
+            cluster,
+            disks,
+        })
     }
 
-    let signatures_per_level = f64::from(keys) * 1.5;
-    Ok(Burst {
-        keys,
-        lower_bound_ms: lower_bound.burst(keys)?,
-        last_attestation_ms: percentile(&waits, 50),
-        cpu_ms_per_signature: percentile(&cpu_times, 50) / signatures_per_level,
-        threads: process_status(pid, "Threads:")?,
-        peak_memory_mb: process_status(pid, "VmHWM:")? / 1_000.0,
-        bad_gateways: bakers.iter().map(Tz4Baker::bad_gateways).sum(),
-        lost_votes: results.iter().filter(|vote| vote.error.is_some()).count(),
-        elections: cluster
-            .status(leader)
-            .await?
-            .term
-            .saturating_sub(first_term),
-    })
+    /// Bakes a few levels, with each node limited to `cpu_percent` of one core.
+    pub(super) async fn measure(&mut self, cpu_percent: Option<u32>) -> Result<Burst, Error> {
+        let mut lower_bound = LowerBound::new(Curve::Bls12_381)?;
+        lower_bound.measure(self.disks.path())?;
+
+        let leader = self.cluster.leader().await?;
+        let pid = self
+            .cluster
+            .get(leader)?
+            .pid()
+            .ok_or("the leader has exited")?;
+        let first_term = self.cluster.status(leader).await?.term;
+        let earlier_retries = self.retries()?;
+
+        let limits = cpu_percent
+            .map(|percent| self.limit_cpu(percent))
+            .transpose()?;
+        let mut level_times = Vec::new();
+        let mut cpu_times = Vec::new();
+        let mut results = Vec::new();
+        for _ in 0..LEVELS {
+            let level_end = after(LEVEL_TIME);
+            let cpu_before = cpu_time_ms(pid)?;
+            let began = Instant::now();
+            results.extend(self.bake().await?);
+            level_times.push(began.elapsed());
+            cpu_times.push(cpu_time_ms(pid)? - cpu_before);
+            sleep_until(level_end).await;
+        }
+        drop(limits);
+
+        let last_term = self.cluster.status(leader).await?.term;
+        let signatures_per_level = f64::from(self.keys) * 1.5;
+        Ok(Burst {
+            keys: self.keys,
+            cpu_percent,
+            lower_bound_ms: lower_bound.burst(self.keys / 2, cpu_percent)?,
+            level_times,
+            results,
+            cpu_ms_per_signature: percentile(&cpu_times, 50) / signatures_per_level,
+            threads: process_status(pid, "Threads:")?,
+            peak_memory_mb: process_status(pid, "VmHWM:")? / 1_000.0,
+            retries: self.retries()?.saturating_sub(earlier_retries),
+            elections: last_term.saturating_sub(first_term),
+        })
+    }
+
+    async fn bake(&mut self) -> Result<Vec<LevelResult>, Error> {
+        let level = Level::new(self.next_level).ok_or("no level is left")?;
+        self.next_level = self.next_level.saturating_add(1);
+
+        let deadline = after(PATIENCE);
+        let votes = self.bakers.iter().map(|baker| async move {
+            let requests = baker.requests(LevelRound::new(level, Round::ZERO));
+            bake_level(&requests, &Step::VOTES, deadline).await
+        });
+        Ok(join_all(votes).await)
+    }
+
+    fn limit_cpu(&self, percent: u32) -> Result<Vec<ControlGroup>, Error> {
+        let mut groups = Vec::new();
+        for node in self.cluster.nodes() {
+            let pid = node.pid().ok_or("a node has exited")?;
+            groups.push(ControlGroup::limit(pid, percent)?);
+        }
+        Ok(groups)
+    }
+
+    /// Returns how often HAProxy and the bakers have repeated a request so far.
+    fn retries(&self) -> Result<usize, Error> {
+        let log = fs::read_to_string(self.disks.path().join(RETRY_LOG))?;
+        // The other lines report health checks.
+        let by_haproxy = log.lines().filter_map(|line| line.parse::<usize>().ok());
+        let by_bakers = self.bakers.iter().map(Tz4Baker::bad_gateways);
+        Ok(by_haproxy.chain(by_bakers).sum())
+    }
 }
 
 /// Returns each delegate's consensus key and companion key.
@@ -160,14 +220,19 @@ async fn start_haproxy(cluster: &Cluster, disks: &Disks) -> Result<(Child, Strin
     let config = get(format!("{}/haproxy.cfg", cluster.get(1)?.ops_url()))
         .await?
         .replace("    user haproxy\n    group haproxy\n", "")
+        .replace("option httplog", "log-format %rc")
         .replace("bind 127.0.0.1:6732", &format!("bind 127.0.0.1:{port}"));
     let file = disks.path().join("haproxy.cfg");
     raft_store::disk::write_atomically(&file, &[config.as_bytes()])?;
 
+    let log = File::options()
+        .append(true)
+        .create(true)
+        .open(disks.path().join(RETRY_LOG))?;
     let process = Command::new(HAPROXY)
         .args(["-db", "-n", "1000", "-f"])
         .arg(file)
-        .stdout(Stdio::null())
+        .stdout(log)
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()?;

@@ -17,7 +17,7 @@ use super::cluster::{add_key, start_without_keys};
 use super::counters::{self, WakeUps};
 use super::disks::Disks;
 use super::{Args, Error, Signer, run_tool};
-use crate::baker::{LEVEL_TIME, QUORUM_TIME};
+use crate::baker::LEVEL_TIME;
 use crate::real::network;
 use crate::real::test_keys::TestKey;
 use crate::screen;
@@ -146,8 +146,7 @@ async fn add_tz4_key(cluster: &Cluster, disks: &Disks) -> Result<PublicKeyHash, 
     Ok(add_key(cluster, key).await?.hash())
 }
 
-/// Requests three signatures, timed like a preattestation followed by an attestation with both
-/// keys.
+/// Requests three signatures, like a preattestation followed by an attestation with both keys.
 async fn bake_level(
     cluster: &Cluster,
     node: u64,
@@ -162,7 +161,6 @@ async fn bake_level(
     };
 
     sign(consensus).await?;
-    sleep(QUORUM_TIME).await;
     sign(consensus).await?;
     sign(companion).await
 }

@@ -47,11 +47,17 @@ impl LowerBound {
         percentile(&self.round_trip, 50) + self.fdatasync() + percentile(&self.sign, 50)
     }
 
-    /// Returns the time for signatures that share one commit and all cores.
-    pub(super) fn burst(&self, signatures: u16) -> Result<f64, Error> {
-        let cores = u16::try_from(thread::available_parallelism()?.get())?;
-        let further_turns = signatures.div_ceil(cores).saturating_sub(1);
-        Ok(percentile(&self.sign, 50).mul_add(further_turns.into(), self.total()))
+    /// Returns the time for a level in which each vote's signatures share one commit and all cores,
+    /// or `cpu_percent` of one core.
+    pub(super) fn burst(&self, delegates: u16, cpu_percent: Option<u32>) -> Result<f64, Error> {
+        let mut cores = f64::from(u16::try_from(thread::available_parallelism()?.get())?);
+        if let Some(percent) = cpu_percent {
+            cores = cores.min(f64::from(percent) / 100.0);
+        }
+
+        let further_turns = (f64::from(delegates) / cores - 1.0).max(0.0);
+        let one_vote = percentile(&self.sign, 50).mul_add(further_turns, self.total());
+        Ok(3.0 * one_vote)
     }
 
     /// Measures all steps once more.

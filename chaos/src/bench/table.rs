@@ -9,9 +9,9 @@ use super::failover::Failover;
 use super::footprint::Footprint;
 use super::percentile;
 use super::signing::{OTHER, Row};
-use crate::baker::LevelResult;
+use crate::baker::{LAN_BUDGET, budget};
 use crate::real::distance::LatencyResults;
-use crate::real::levels::LevelWaits;
+use crate::real::levels::Situation;
 use crate::screen;
 
 const HEADER: &str = "\
@@ -28,73 +28,88 @@ Times in milliseconds: median / longest.
 |---|---|---|---|---|---|---|---|";
 
 pub(super) const LEVELS_HEADER: &str = "\
-Milliseconds that one level of a tz4 baker waits for the signer, through HAProxy.
+Milliseconds that one level of a tz4 baker waits for the signer, through HAProxy: median / longest.
+A level is lost after 4 s on a LAN, and otherwise after 5 s.
 
-| round trip | situation | lower bound | median | longest | levels lost |
-|---|---|---|---|---|---|";
+| round trip | situation | lower bound | wait | lost | wait with 0.9.0's haproxy.cfg | lost |
+|---|---|---|---|---|---|---|";
 
-/// Returns the rows for one round trip. `other` names another build.
-pub(super) fn levels(round_trip: u64, waits: &LevelWaits, other: &str) -> String {
-    let milliseconds = |time: Duration| time.as_secs_f64() * 1_000.0;
-    let row = |situation: &str, bound, levels: &[LevelResult]| {
-        let times: Vec<_> = levels
+/// Returns the row for one situation. `other` names another build.
+pub(super) fn situation(round_trip: u64, situation: &Situation, other: &str) -> String {
+    let mut row = format!(
+        "| {round_trip} | {} | {:.1} |",
+        situation.name,
+        situation.lower_bound.as_secs_f64() * 1_000.0
+    );
+    for levels in situation.levels.values() {
+        let waits: Vec<_> = levels.iter().map(|level| level.waited).collect();
+        let lost = levels
             .iter()
-            .map(|level| milliseconds(level.waited))
-            .collect();
-        format!(
-            "| {round_trip} | {situation} | {:.1} | {:.0} | {:.0} | {} of {} | {other}",
-            milliseconds(bound),
-            percentile(&times, 50),
-            percentile(&times, 100),
-            levels.iter().filter(|level| level.error.is_some()).count(),
+            .filter(|level| level.is_lost(budget(round_trip)))
+            .count();
+        row.push_str(&format!(
+            " {} | {lost} of {} |",
+            spread(&waits),
             levels.len()
-        )
-    };
-
-    let mut rows = vec![row("healthy", waits.lower_bound, &waits.healthy)];
-    for (fault, levels) in &waits.faults {
-        rows.push(row(fault.name(), waits.failover_lower_bound, levels));
+        ));
     }
-    rows.join("\n")
+    format!("{row} {other}")
+}
+
+/// Formats the median and the longest time, in milliseconds.
+fn spread(times: &[Duration]) -> String {
+    if times.is_empty() {
+        return "none".to_owned();
+    }
+
+    let times: Vec<_> = times
+        .iter()
+        .map(|time| time.as_secs_f64() * 1_000.0)
+        .collect();
+    format!(
+        "{:.0} / {:.0}",
+        percentile(&times, 50),
+        percentile(&times, 100)
+    )
 }
 
 pub(super) const BURST_HEADER: &str = "\
-All delegates vote at once. Times are in milliseconds, and resources are the leader's.
+All delegates vote at once. Times are in milliseconds (median / longest), and resources are the leader's.
 
-| tz4 keys | lower bound | last attestation | CPU per signature | threads | peak MB | 502s | votes lost | elections |
-|---|---|---|---|---|---|---|---|---|";
+| tz4 keys | CPU limit | lower bound | whole level | CPU per signature | threads | peak MB | retries | delegates late or failed | elections |
+|---|---|---|---|---|---|---|---|---|---|";
 
 pub(super) fn burst(burst: &Burst, other: &str) -> String {
+    let limit = match burst.cpu_percent {
+        Some(percent) => format!("{percent}%"),
+        None => "none".to_owned(),
+    };
     format!(
-        "| {} | {:.0} | {:.0} | {:.2} | {} | {:.0} | {} | {} | {} | {other}",
+        "| {} | {limit} | {:.0} | {} | {:.2} | {} | {:.0} | {} | {} of {} | {} | {other}",
         burst.keys,
         burst.lower_bound_ms,
-        burst.last_attestation_ms,
+        spread(&burst.level_times),
         burst.cpu_ms_per_signature,
         burst.threads,
         burst.peak_memory_mb,
-        burst.bad_gateways,
-        burst.lost_votes,
+        burst.retries,
+        burst
+            .results
+            .iter()
+            .filter(|level| level.is_lost(LAN_BUDGET))
+            .count(),
+        burst.results.len(),
         burst.elections
     )
 }
 
 /// Returns the row for one round trip. `other` names another build.
 pub(super) fn distance(round_trip: u64, times: &LatencyResults, other: &str) -> String {
-    let spread = |times: &Vec<Duration>| {
-        let times: Vec<_> = times
-            .iter()
-            .map(|time| time.as_secs_f64() * 1_000.0)
-            .collect();
-        format!(
-            "{:.0} / {:.0}",
-            percentile(&times, 50),
-            percentile(&times, 100)
-        )
-        .replace("NaN / NaN", "none")
-    };
-
-    let signatures = times.signatures.each_ref().map(spread).join(" | ");
+    let signatures = times
+        .signatures
+        .each_ref()
+        .map(|times| spread(times))
+        .join(" | ");
     let failed = times.failed;
     let elections = times.elections;
     let failovers = spread(&times.failovers);

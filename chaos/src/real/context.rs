@@ -119,10 +119,14 @@ impl ScenarioContext {
         Ok(())
     }
 
+    pub(crate) fn baker_host_directory(&self) -> PathBuf {
+        self.directory.join("baker")
+    }
+
     /// Sets up the load balancer for [`Routing::BakerHost`]. The cluster must be running.
     pub(crate) async fn connect_baker_host(&mut self) -> Result<(), ScenarioError> {
         let node = format!("10.0.0.1:{}", self.process(1)?.ports().ops);
-        let dir = self.directory.join("baker");
+        let dir = self.baker_host_directory();
         let Some(network) = &mut self.network else {
             return Err(ScenarioError::step("the nodes are on loopback"));
         };

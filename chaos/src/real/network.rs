@@ -295,13 +295,27 @@ impl Drop for Network {
     }
 }
 
-/// Adapts the configuration from `deploy/` to the ports of `machines`.
+/// Gives an HAProxy template the ports of `machines`, and lets it run as the current user.
+pub(super) fn adapt_template(template: &str, machines: &[Machine<'_>]) -> String {
+    let mut config = template.replace("    user haproxy\n    group haproxy\n", "");
+    for machine in machines {
+        let Ports { signer, ops, .. } = machine.process().ports();
+        let host = format!("10.0.0.{}", machine.id());
+        config = config.replace(
+            &format!("{host}:6732 check port 7201"),
+            &format!("{host}:{signer} check port {ops}"),
+        );
+    }
+    config
+}
+
+/// Extends the configuration from `deploy/`, so that this process can reach `machines` through it.
 fn haproxy_config(
     machines: &[Machine<'_>],
     routing: Routing,
     listeners: &mut InheritedListeners,
 ) -> Result<String, ScenarioError> {
-    let mut config = HAPROXY_CONFIG.to_owned();
+    let mut config = adapt_template(HAPROXY_CONFIG, machines);
     if routing == Routing::BakerHost {
         // This instance only carries connections into the namespace.
         config.truncate(config.find("frontend baker").unwrap_or(config.len()));
@@ -311,10 +325,6 @@ fn haproxy_config(
     for machine in machines {
         let Ports { signer, ops, .. } = machine.process().ports();
         let host = format!("10.0.0.{}", machine.id());
-        config = config.replace(
-            &format!("{host}:6732 check port 7201"),
-            &format!("{host}:{signer} check port {ops}"),
-        );
 
         let ops_bind = listeners.bind(ops)?;
         config.push_str(&direct_proxy(&ops_bind, &host, ops));
@@ -330,9 +340,7 @@ fn haproxy_config(
     }
 
     let frontend = format!("frontend baker\n{frontend_binds}");
-    Ok(config
-        .replace("    user haproxy\n    group haproxy\n", "")
-        .replace("frontend baker\n", &frontend))
+    Ok(config.replace("frontend baker\n", &frontend))
 }
 
 /// Returns a `listen` section that forwards to a single node.

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::plan::LONG_LIVED;
-use crate::baker::{LEVEL_TIME, LevelResult, Step, bake_level, level_deadline, sign};
+use crate::baker::{COLLECTION_TIME, LEVEL_TIME, LevelResult, Step, after, bake_level, sign};
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::NODES;
@@ -127,14 +127,14 @@ impl Baker {
             let at = LevelRound::new(level, Round::ZERO);
 
             ticks.tick().await;
-            let deadline = level_deadline();
+            let level_end = after(LEVEL_TIME);
             let conflict_time = Deadline::after(CONFLICT_TIME);
             self.chain.facts().level = at.level.get();
             self.progress.send_modify(|progress| {
                 progress.started_levels = progress.started_levels.saturating_add(1);
             });
 
-            let (result, signed) = self.bake(at, deadline).await;
+            let (result, signed) = self.bake(at, after(COLLECTION_TIME)).await;
             if let Some(error) = &result.error {
                 screen::note(&format!("  lost level {}: {error}", at.level));
                 self.chain.facts().missed_at.push(at.level.get());
@@ -143,7 +143,7 @@ impl Baker {
                 .send_modify(|progress| progress.results.push(result));
 
             sleep(conflict_time.remaining()).await;
-            self.contradict(at, signed, node, deadline).await;
+            self.contradict(at, signed, node, level_end).await;
         }
     }
 

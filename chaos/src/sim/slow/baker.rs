@@ -12,7 +12,9 @@ use tezos::{LevelRound, PublicKeyHash};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::balancer::Balancer;
-use crate::baker::{LEVEL_TIME, Request, Response, Signer, Step, bake_level, level_deadline};
+use crate::baker::{
+    COLLECTION_TIME, LEVEL_TIME, Request, Response, Signer, Step, after, bake_level,
+};
 use crate::sim::key_plan::KeyPlan;
 use crate::sim::plan::{MAINNET, level_round};
 use crate::sim::request::{NO_RESPONSE, SigningRequest};
@@ -97,7 +99,7 @@ impl Baker {
 
     async fn vote(&self, client: u64, at: LevelRound, steps: &[Step]) -> LevelResult {
         let began = self.world.history.elapsed();
-        let deadline = level_deadline();
+        let deadline = after(COLLECTION_TIME);
         if client > 1 {
             sleep(SECOND_BAKER_LAG).await;
         }
