@@ -14,11 +14,11 @@ const ROUNDS_TO_LOSE: u32 = 5;
 const ROUNDS_TO_REGAIN: u32 = 15;
 
 /// Returns whether two nodes are nearby, given the round-trip time to each one that is reachable. A
-/// single node counts too, because HAProxy itself notices that there is no other.
+/// single node never needs a change of settings, because HAProxy itself notices that there is no other.
 pub(crate) fn has_nearby_standby(round_trips: &[Option<Duration>]) -> bool {
     let reachable = round_trips.iter().flatten();
     let nearby = reachable.filter(|time| **time <= ROUND_TRIP_MAX).count();
-    nearby >= round_trips.len().min(2)
+    nearby >= 2 || round_trips.len() == 1
 }
 
 /// Explains the setting to the operator.
@@ -74,11 +74,10 @@ mod tests {
     fn a_standby_must_be_both_reachable_and_near() {
         assert!(has_nearby_standby(&[NEAR, NEAR, FAR]));
         assert!(has_nearby_standby(&[DOWN, NEAR, NEAR]));
-        assert!(has_nearby_standby(&[NEAR]));
+        assert!(has_nearby_standby(&[DOWN]));
 
         assert!(!has_nearby_standby(&[NEAR, FAR, FAR]));
         assert!(!has_nearby_standby(&[NEAR, DOWN, FAR]));
-        assert!(!has_nearby_standby(&[FAR]));
     }
 
     #[test]

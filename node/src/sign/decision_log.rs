@@ -15,8 +15,8 @@ use crate::request::reply::Reply;
 ///
 /// If a forward times out without a reply, the follower gives up and logs `Failed::NoLeader`. If
 /// the leader replies that it has timed out, the follower logs nothing. Either way, a timeout
-/// doesn't cancel the leader's task, which logs any decision that it reaches. The log can therefore
-/// show a signed request whose client saw only a timeout.
+/// doesn't cancel the leader's task, which logs its outcome when it ends. A reply can be lost on
+/// its way, so the log can show a signed request whose client saw only a timeout.
 pub(super) fn write(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
     if context.is_settled_here {
         log_decision(context, reply, node);
