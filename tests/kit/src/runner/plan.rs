@@ -12,11 +12,13 @@ pub(crate) const REPORT: &str = "chaos-report";
 /// The tests in a separate build, which only `make test-all` compiles.
 const MUTANTS: &str = "mutants::";
 
+const BURST: &str = "e2e::deploy::load_balancers::haproxy_queues_a_burst";
+
 /// These keep a core busy, unless they are also in [`IDLES`].
-const COMPUTES: &[&str] = &[MUTANTS, "scenarios::", "simulation::", "examples"];
+const COMPUTES: &[&str] = &[MUTANTS, BURST, "scenarios::", "simulation::", "examples"];
 
 /// These run three real nodes under load, whose requests time out without enough CPU time.
-const NEEDS_CPU: &[&str] = &["scenarios::run::"];
+const NEEDS_CPU: &[&str] = &[BURST, "scenarios::run::"];
 
 /// These spend most of their time waiting for a timeout.
 const IDLES: &[&str] = &[
