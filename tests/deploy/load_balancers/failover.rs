@@ -99,7 +99,8 @@ async fn start_slow_proxy(node: String, delay: impl Fn() -> Duration + Send + 's
 
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let (node, delay) = (node.clone(), delay());
+            let node = node.clone();
+            let delay = delay();
             tokio::spawn(async move {
                 sleep(delay).await;
                 let mut node = TcpStream::connect(node).await?;

@@ -96,7 +96,8 @@ async fn create_world() -> (World, Vec<Mount>) {
 
 async fn signs_in_every_condition(world: &World, disks: &[Mount]) {
     let balancer = LoadBalancer::ready(world, "haproxy").await;
-    let (client, key) = (balancer.client(), world.key(Curve::Ed25519));
+    let client = balancer.client();
+    let key = world.key(Curve::Ed25519);
 
     for (condition, at) in Condition::ALL.into_iter().zip(rounds(5)) {
         for (id, disk) in world.cluster.running().into_iter().zip(disks) {
