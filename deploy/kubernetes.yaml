@@ -85,7 +85,7 @@ spec:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: config, mountPath: /etc/quorate }
             - { name: secrets, mountPath: /run/secrets/quorate }
-            # The node backs up its watermarks here whenever the membership changes. The init
+            # The node backs up its watermarks here whenever keys or members change. The init
             # container omits this mount, because `quorate init` requires an empty volume.
             - { name: data, mountPath: /var/lib/quorate-backups, subPath: backups }
           securityContext: *sandbox

@@ -4,6 +4,7 @@ mod apply;
 mod auto_mode;
 mod costs;
 mod default_head;
+mod handover;
 mod hardware_signers;
 mod hsm;
 mod key_warnings;

@@ -27,6 +27,7 @@ use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::change::{self, ChainViews, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
+use rules::state::State;
 use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
@@ -163,9 +164,7 @@ impl Preflight {
         confirm: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<Clearance> {
         // Commands that the rules refuse have no effect. Committing them reports the refusal.
-        let rehearse = |reports: &KeyReports| {
-            change::rehearse(&to_state(reports), commands).unwrap_or_default()
-        };
+        let rehearse = |state: &State| change::rehearse(state, commands).unwrap_or_default();
         let without_overrides = Intent {
             resume: self.intent.resume.min(Resume::InHandover),
             allows_far_ahead: false,
@@ -175,11 +174,13 @@ impl Preflight {
             self.intent.resume = Resume::OnPurpose;
         }
 
-        let mut clearance = self.clear_effects(&rehearse(reports)).await?;
+        let state = to_state(reports);
+        let mut clearance = self.clear_effects(&rehearse(&state), &state).await?;
         // Read the keys after the chain, so that their watermarks cover our own attestations.
-        let effects = rehearse(&self.node.keys().await?);
+        let state = to_state(&self.node.keys().await?);
+        let effects = rehearse(&state);
         let mut evidence = clearance.evidence(&self.node, &effects).await?;
-        self.wait_for_handover(&mut clearance, &effects, &mut evidence)
+        self.wait_for_handover(&mut clearance, &effects, &state, &mut evidence)
             .await;
         refuse_if_any(&clearance.objections(&effects, self.intent, &evidence))?;
 
@@ -188,11 +189,14 @@ impl Preflight {
             without_overrides,
             &evidence,
         ));
-        effects.iter().for_each(preview::show_first_levels);
+        for effect in &effects {
+            preview::warn_if_handover_is_unverifiable(effect, &evidence);
+            preview::show_first_levels(effect);
+        }
         confirm().await?;
 
         match self.operator {
-            Operator::Present => self.clear_effects(&effects).await,
+            Operator::Present => self.clear_effects(&effects, &state).await,
             Operator::Absent => Ok(clearance),
         }
     }
@@ -203,6 +207,7 @@ impl Preflight {
         &self,
         clearance: &mut Clearance,
         effects: &[Effect],
+        state: &State,
         evidence: &mut Evidence,
     ) {
         let _progress = Progress::start("Waiting to see whether the other signer has stopped");
@@ -221,7 +226,12 @@ impl Preflight {
             sleep(HANDOVER_POLL_INTERVAL).await;
             for octez_node in &self.octez_nodes {
                 // Blocks that we fail to read must not pass for blocks without an attestation.
-                if let (view, Ok(())) = octez_node.view(&keys).await {
+                if let (mut view, Ok(())) = octez_node.view(&keys).await
+                    && octez_node
+                        .search_handovers(effects, state, &mut view)
+                        .await
+                        .is_ok()
+                {
                     clearance
                         .chains
                         .entry(octez_node.chain())
@@ -233,7 +243,7 @@ impl Preflight {
         }
     }
 
-    async fn clear_effects(&mut self, effects: &[Effect]) -> Result<Clearance> {
+    async fn clear_effects(&mut self, effects: &[Effect], state: &State) -> Result<Clearance> {
         let opened: Vec<_> = effects
             .iter()
             .filter(|effect| effect.opens_anything())
@@ -249,7 +259,10 @@ impl Preflight {
             }
 
             let result = match clearance.chains.get_mut(&chain) {
-                Some(view) => octez_node.search_opened_levels(effects, view).await,
+                Some(view) => {
+                    let opened = octez_node.search_opened_levels(effects, view).await;
+                    opened.and(octez_node.search_handovers(effects, state, view).await)
+                }
                 // There was no need to look for other signers, but the levels must fit the head.
                 None => {
                     let (view, result) = octez_node.view(&[]).await;

@@ -22,7 +22,8 @@ use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::state_machine::StateMachine;
-use rules::change::is_newer_watermark;
+use rules::change::handover::is_newer_watermark;
+use rules::change::recovery::RecoveredKey;
 use rules::command::{Enrollment, IMPORTS_MAX, ImportedWatermark};
 use rules::lost_cluster::{LostCluster, LostNode};
 use rules::member::Member;
@@ -133,12 +134,18 @@ impl OldCluster {
     }
 
     fn enabled_keys(&self) -> impl Iterator<Item = &ExportedKey> {
-        self.keys.values().filter(|key| key.enrolled.enabled)
+        self.keys.values().filter(|key| key.was_enabled())
     }
 
     /// Returns the hashes of the keys that were enabled.
     pub(crate) fn enabled(&self) -> Vec<PublicKeyHash> {
         self.enabled_keys().map(|key| key.public_key_hash).collect()
+    }
+
+    /// Returns the hashes of the keys that were disabled.
+    pub(crate) fn disabled(&self) -> Vec<PublicKeyHash> {
+        let disabled = self.keys.values().filter(|key| !key.was_enabled());
+        disabled.map(|key| key.public_key_hash).collect()
     }
 
     /// Returns the threshold keys that were enabled.
@@ -151,8 +158,8 @@ impl OldCluster {
         let mut keys = self.enabled();
         keys.retain(|key| {
             new_cluster
-                .enrolled(*key)
-                .is_none_or(|enrolled| !enrolled.enabled)
+                .enrolled_key(*key)
+                .is_none_or(|enrolled| enrolled.is_stopped())
         });
         keys
     }
@@ -164,13 +171,8 @@ impl OldCluster {
             .any(|(chain, level)| is_newer_watermark(key, chain, level))
     }
 
-    pub(crate) fn signature_modes(
-        &self,
-        keys: &[PublicKeyHash],
-    ) -> impl Iterator<Item = SignatureMode> {
-        keys.iter()
-            .filter_map(|hash| self.keys.get(hash))
-            .map(|key| key.enrolled.policy.signatures)
+    pub(crate) fn signature_modes(&self) -> impl Iterator<Item = SignatureMode> {
+        self.keys.values().map(|key| key.enrolled.policy.signatures)
     }
 
     /// Checks that too few disks have survived to simply restart the old cluster.
@@ -190,7 +192,19 @@ impl OldCluster {
     }
 
     /// Returns an enrollment for each key that was enabled.
-    pub fn enrollments(&self, mut first_levels: FirstLevels) -> Result<Vec<Enrollment>> {
+    pub fn enrollments(&self, first_levels: FirstLevels) -> Result<Vec<Enrollment>> {
+        let keys = self.recovered_keys(first_levels)?.into_iter();
+        Ok(keys
+            .filter(|key| key.enabled)
+            .map(|key| key.enrollment)
+            .collect())
+    }
+
+    /// Returns every key as it should be in the new cluster.
+    pub(crate) fn recovered_keys(
+        &self,
+        mut first_levels: FirstLevels,
+    ) -> Result<Vec<RecoveredKey>> {
         if mutant::active(Mutant::RecoveredFromBackup) {
             first_levels.margin = 0;
             for head in first_levels.heads.values_mut() {
@@ -198,39 +212,32 @@ impl OldCluster {
             }
         }
 
-        self.enabled_keys()
-            .map(|key| self.enrollment(key, &first_levels))
+        self.keys
+            .values()
+            .map(|key| self.recovered_key(key, &first_levels))
             .collect()
     }
 
-    fn enrollment(&self, key: &ExportedKey, first_levels: &FirstLevels) -> Result<Enrollment> {
+    fn recovered_key(&self, key: &ExportedKey, first_levels: &FirstLevels) -> Result<RecoveredKey> {
         let hash = key.public_key_hash;
-        let chains = match &key.enrolled.policy.chains {
-            Chains::Any { .. } => {
-                let known = self
-                    .signed_or_first_levels
-                    .for_key(hash)
-                    .map(|(_, level)| level)
-                    .max();
-                Chains::Any {
-                    first_level: first_levels.for_any_chain(known)?,
-                }
+        let chains = self.chains(key, first_levels)?;
+
+        // The old cluster's own levels are also listed where the head supersedes them, because they
+        // say where the chain should show a handover.
+        let mut levels = Vec::from_iter(self.watermarks(hash, &chains, &first_levels.heads));
+        for signed in self.signed_levels.for_key(hash) {
+            if !levels.contains(&signed) {
+                levels.push(signed);
             }
-            Chains::Listed(listed) => {
-                let mut levels = BTreeMap::new();
-                for &chain in listed.keys() {
-                    let known = self.signed_or_first_levels.get(hash, chain);
-                    levels.insert(chain, first_levels.for_chain(chain, known)?);
-                }
-                Chains::Listed(levels)
-            }
-        };
+        }
+        if mutant::active(Mutant::HeadNotClosed) {
+            levels.clear();
+        }
 
         // Without a kind or round, a watermark covers every message up to and including its level.
-        // The cluster would refuse an enrollment with more than `IMPORTS_MAX` of them. Any chains
-        // beyond that limit are still protected by their first level, which is higher.
-        let imports = self
-            .watermarks(hash, &chains, &first_levels.heads)
+        // The cluster would refuse an enrollment with more than `IMPORTS_MAX` of them. Any allowed
+        // chains beyond that limit are still protected by their first level, which is higher.
+        let (imports, former_chains) = levels
             .into_iter()
             .take(IMPORTS_MAX)
             .map(|(chain, level)| ImportedWatermark {
@@ -239,17 +246,54 @@ impl OldCluster {
                 level,
                 round: None,
             })
-            .collect();
+            .partition(|watermark| chains.first_level(watermark.chain).is_some());
 
-        Ok(Enrollment {
-            imports,
-            generation: 0,
-            public_key: key.public_key.clone(),
-            policy: Policy {
-                chains,
-                ..key.enrolled.policy.clone()
+        Ok(RecoveredKey {
+            enrollment: Enrollment {
+                imports,
+                generation: 0,
+                public_key: key.public_key.clone(),
+                policy: Policy {
+                    chains,
+                    ..key.enrolled.policy.clone()
+                },
             },
+            former_chains,
+            enabled: key.was_enabled(),
         })
+    }
+
+    /// Returns the key's chains with their new first levels.
+    fn chains(&self, key: &ExportedKey, first_levels: &FirstLevels) -> Result<Chains> {
+        let hash = key.public_key_hash;
+        // A disabled key must not hold up the recovery, for example because its test network is gone.
+        let or_above = |level: Result<Level>, known: Level| match level {
+            Err(_) if !key.was_enabled() => Ok(known.next().unwrap_or(Level::MAX)),
+            level => level,
+        };
+
+        match &key.enrolled.policy.chains {
+            Chains::Any { first_level } => {
+                let known = self
+                    .signed_or_first_levels
+                    .for_key(hash)
+                    .map(|(_, level)| level)
+                    .max();
+                let first_level = or_above(first_levels.for_any_chain(known), *first_level)?;
+                Ok(Chains::Any { first_level })
+            }
+            Chains::Listed(listed) => {
+                let mut levels = BTreeMap::new();
+                for (&chain, &first_level) in listed {
+                    let known = self.signed_or_first_levels.get(hash, chain);
+                    levels.insert(
+                        chain,
+                        or_above(first_levels.for_chain(chain, known), first_level)?,
+                    );
+                }
+                Ok(Chains::Listed(levels))
+            }
+        }
     }
 
     /// Returns the highest level that the old cluster may have signed on each of these chains.
@@ -259,10 +303,6 @@ impl OldCluster {
         chains: &Chains,
         heads: &BTreeMap<ChainId, Level>,
     ) -> BTreeMap<ChainId, Level> {
-        if mutant::active(Mutant::HeadNotClosed) {
-            return BTreeMap::new();
-        }
-
         let mut watermarks = migrate::highest(self.signed_levels.for_key(key).chain(heads.clone()));
         watermarks.retain(|chain, _| chains.first_level(*chain).is_some());
         watermarks
@@ -389,8 +429,8 @@ impl FirstLevels {
             if starts_earlier && !self.heads.contains_key(chain) {
                 return Err(ExitError::failed(format!(
                     "{key} is already enrolled, and could double sign on {chain} below level \
-                     {level}; run `quorate key disable {key}`, then this command again with \
-                     --override-stop"
+                     {level}; run `quorate key disable {key}`, then this command again in a \
+                     terminal, without --yes"
                 )));
             }
         }

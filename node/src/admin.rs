@@ -4,6 +4,7 @@
 //! (mode 0600), so there is no further authentication. Any node accepts commands and forwards them
 //! to the leader.
 
+mod backups;
 mod checks;
 mod error;
 mod invitations;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+pub(crate) use backups::back_up_changes;
 pub use error::explain_refusal;
 pub(crate) use invitations::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_deterministic_keystores, key_set_to_deterministic};
@@ -29,8 +31,7 @@ pub use types::{
     AddressRequest, BootstrapResponse, CommandContext, ErrorBody, KeyPolicyReport, KeyReport,
     KeyReports, ReloadResponse, WatermarkReport,
 };
-pub(crate) use watermarks::back_up_members;
-pub use watermarks::{EXPORT_FORMAT, ExportedKey, WatermarkExport};
+pub use watermarks::{BackupKind, EXPORT_FORMAT, ExportedKey, WatermarkExport};
 
 use crate::cluster::{Cluster, after};
 use crate::config::Config;

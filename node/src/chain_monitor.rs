@@ -6,9 +6,10 @@
 //! The records hold up to three things per key: a [stop record](StopRecord), a
 //! [tally](crate::hello::tally::Tally) and a *finding*, which is proof of another signer.
 //!
-//! **Invariant:** nothing here authorizes a signature. The only change to the replicated state is
-//! to disable a key, which requires a valid signature that this cluster can't have produced (see
-//! `rule`). That signature comes from the mempool or from a competing cluster's announcement.
+//! **Invariant:** nothing here authorizes a signature. The only changes to the replicated state are
+//! to disable a key and to close a level, which require a valid signature that this cluster can't
+//! have produced (see `rule`). That signature comes from the mempool or from a competing cluster's
+//! announcement.
 
 mod activity;
 mod blocks;
@@ -21,14 +22,17 @@ mod participation;
 mod poll;
 mod rule;
 mod stall;
+mod stopping;
 mod watching;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rules::NodeId;
 use rules::change::{StopRecord, StopRecords};
 use rules::command::OperatorCommand;
-use rules::state::State;
+use rules::state::{EnrolledKey, State};
 use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 use tokio::sync::Notify;
@@ -59,6 +63,11 @@ impl ChainMonitor {
         self.shared.records.lock().clone()
     }
 
+    /// Returns the nodes that have shut down because the cluster's history contradicts their own.
+    pub(crate) fn contradicting_nodes(&self) -> BTreeSet<NodeId> {
+        self.shared.records.lock().contradicting_nodes.clone()
+    }
+
     /// Returns the stop records of these keys.
     pub(crate) fn stop_records(&self, keys: &[PublicKeyHash]) -> StopRecords {
         let records = self.shared.records.lock();
@@ -68,14 +77,16 @@ impl ChainMonitor {
     }
 
     /// Updates a key's stop record for an operator's command that has been applied.
-    pub(crate) fn note_command(&self, command: &OperatorCommand, is_from_keys_file: bool) {
-        let Some(key) = command.key() else {
-            return;
-        };
-
+    pub(crate) fn note_command(
+        &self,
+        before: &EnrolledKey,
+        command: &OperatorCommand,
+        is_from_keys_file: bool,
+    ) {
+        let key = before.public_key.hash();
         let stops = &mut self.shared.records.lock().stops;
         let mut record = stops.remove(&key).unwrap_or_default();
-        record.note_command(command, is_from_keys_file);
+        record.note_command(before, command, is_from_keys_file);
         if record != StopRecord::default() {
             stops.insert(key, record);
         }
@@ -86,7 +97,11 @@ impl ChainMonitor {
         self.shared.new_finding.notified().await;
     }
 
-    fn add_finding(&self, key: PublicKeyHash, proof: OtherSignerProof) {
+    fn add_finding(&self, key: PublicKeyHash, mut proof: OtherSignerProof) {
+        if let Some(record) = self.shared.records.lock().stops.get(&key) {
+            proof.generation = record.new_alarm_generation(proof.generation);
+        }
+
         self.merge(ChainMonitorRecords {
             findings: [(key, proof)].into(),
             ..ChainMonitorRecords::default()
@@ -97,6 +112,8 @@ impl ChainMonitor {
     /// Adopts any newer records.
     pub(crate) fn merge(&self, other: ChainMonitorRecords) {
         let mut own = self.shared.records.lock();
+        own.contradicting_nodes.extend(other.contradicting_nodes);
+
         for (key, record) in other.stops {
             own.stops.entry(key).or_default().merge(record);
         }

@@ -16,6 +16,7 @@ mod log;
 mod normalize;
 mod power;
 mod raw;
+mod scope;
 mod signer;
 mod snapshots;
 mod times;
@@ -23,13 +24,13 @@ mod times;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use raft_store::data_dir::layout;
 use rules::names::{Address, NodeName};
+use tezos::PublicKeyHash;
 use tezos::sanitize::shell_quote;
-use tezos::{Digest, PublicKeyHash};
 
 pub use diagnostics::{Diagnostic, Diagnostics};
 pub use disks::PARENT_PID_VARIABLE;
@@ -40,6 +41,7 @@ pub use keystore::{
 };
 pub use log::{Log, LogFormat};
 pub use power::{PowerSource, Ups};
+pub use scope::{EqualSettings, Fingerprints};
 pub use signer::{Limits, PlainHttp, SignerApi, TlsFiles};
 pub use snapshots::Snapshots;
 pub use times::Times;
@@ -56,6 +58,8 @@ pub const OPS_PORT: u16 = 7201;
 /// A validated configuration, with defaults applied and paths resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
+    /// The file that this was loaded from, unless it can't be read again, like a pipe.
+    pub file: Option<PathBuf>,
     /// The name shown in status output.
     pub name: Option<NodeName>,
     /// The address of the baker, whose keys `quorate check` compares with the chain.
@@ -98,7 +102,7 @@ impl Config {
     }
 
     pub fn admin_socket(&self) -> PathBuf {
-        self.data_dir.join("admin.sock")
+        self.data_dir.join(layout::ADMIN_SOCKET)
     }
 
     /// Returns the address at which other machines reach the signer API. It uses the host from
@@ -130,28 +134,5 @@ impl Config {
                 shell_quote(format!("{}:{port}", address.host()))
             ),
         }
-    }
-
-    /// Summarizes the settings that should match on all nodes, so that peers can compare them. A
-    /// summary contains no secrets, and is empty if the setting is absent.
-    pub fn common_settings(&self) -> BTreeMap<String, String> {
-        // Each node can use its own octez-node, as long as they follow the same chain.
-        let chain = self
-            .octez_node
-            .as_ref()
-            .map(|node| node.chain().to_string());
-        let url_digest = self.heartbeat_url.as_ref().map(|url| {
-            let digest = Digest::of(url.secret().as_str().as_bytes());
-            format!("{:.8}", digest.to_string())
-        });
-
-        BTreeMap::from([
-            ("octez_node".to_owned(), chain.unwrap_or_default()),
-            ("heartbeat_url".to_owned(), url_digest.unwrap_or_default()),
-            (
-                "[times]".to_owned(),
-                format!("{:?}", self.times.non_default_settings()),
-            ),
-        ])
     }
 }

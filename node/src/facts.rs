@@ -32,7 +32,7 @@ use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status, Topic};
 use tezos::PublicKeyHash;
 
 pub(crate) use self::clocks::leader_clock;
-pub(crate) use self::files::{load, store};
+pub(crate) use self::files::{Checksummed, load, store};
 pub use self::host_report::HostReport;
 pub(crate) use self::keys::granted_watermarks;
 pub use self::membership::{Membership, SignedMembership};
@@ -102,6 +102,7 @@ impl Observer {
     /// Exchanges diagnostics and chain monitor records through status messages, until aborted.
     pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
         let failure_log = LogLimiter::per_minute(1);
+        let mut saved_nodes = self.remembered.lock().clone();
         // A status message carries one batch of records, and this counter rotates through them.
         for batch_number in 0.. {
             let view = self.cluster.view().borrow().clone();
@@ -110,10 +111,12 @@ impl Observer {
             self.publish_diagnostics(&view);
             self.remember_nodes(&view, NodeNames::new());
             self.exchange_monitor_records(&view, batch_number);
-            if let Err(error) = self.save_records()
-                && failure_log.try_acquire()
-            {
-                tracing::warn!(%error, "cannot save why keys were disabled");
+            for saved in [self.save_records(), self.save_nodes(&mut saved_nodes)] {
+                if let Err(error) = saved
+                    && failure_log.try_acquire()
+                {
+                    tracing::warn!(%error, "cannot save a file in the data directory; retrying");
+                }
             }
 
             // A finding is saved at once, because it exists nowhere else yet.
@@ -197,6 +200,7 @@ impl Observer {
             faults: self.own_faults(),
             enrolled,
             lasting,
+            contradicting_nodes: self.chain_monitor.contradicting_nodes(),
             minute_ms: milliseconds(times.minute()),
             connect_command: self.config.baker.map(|_| self.config.connect_command()),
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),

@@ -6,6 +6,7 @@ mod attestations;
 pub mod baker;
 pub(crate) mod delegate;
 mod error;
+mod handover;
 pub mod mempool;
 mod protocol;
 
@@ -146,8 +147,24 @@ impl OctezNode {
         Ok((head.level, self.check_age(&head)?))
     }
 
+    /// Returns the head's level if the node is on the expected chain, and whether it's current.
+    pub(crate) async fn reported_level(&self) -> (Option<Level>, Result<(), OctezError>) {
+        let head = match self.header_on_chain().await {
+            Ok(head) => head,
+            Err(error) => return (None, Err(error)),
+        };
+        let age = self.check_age(&head).map(drop);
+        (Some(head.level), self.check_synced().await.and(age))
+    }
+
     /// Returns the head, provided that the node says that it's synced to the expected chain.
     async fn synced_header(&self) -> Result<Header, OctezError> {
+        let head = self.header_on_chain().await?;
+        self.check_synced().await?;
+        Ok(head)
+    }
+
+    async fn header_on_chain(&self) -> Result<Header, OctezError> {
         let chain = self.chain;
         let node = self.name();
 
@@ -161,7 +178,11 @@ impl OctezNode {
                 ),
             ));
         }
+        Ok(head)
+    }
 
+    async fn check_synced(&self) -> Result<(), OctezError> {
+        let node = self.name();
         let SyncStatus {
             bootstrapped,
             sync_state,
@@ -176,7 +197,7 @@ impl OctezNode {
                 "wait until it is, or use another one",
             ));
         }
-        Ok(head)
+        Ok(())
     }
 
     /// Returns the age of the head, provided that the local clock agrees with its timestamp.

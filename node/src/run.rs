@@ -212,7 +212,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     tasks.spawn(Arc::clone(&observer).exchange_diagnostics());
     tasks.spawn(Arc::clone(&observer).check_files_daily());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
-    tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
+    tasks.spawn(admin::back_up_changes(Arc::clone(&admin)));
     let head = watch_chain(&observer, &mut tasks);
 
     tasks.spawn(serve_admin(listeners.admin, admin, drain.finished()));
@@ -228,7 +228,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
-    let cause = wait_and_drain(&cluster, &drain, &mut signals).await?;
+    let cause = wait_and_drain(&observer, &drain, &mut signals).await?;
     tasks.shutdown().await;
     std::fs::remove_file(&socket).ok();
     tracing::info!("stopped");
@@ -330,10 +330,12 @@ enum StopCause {
 /// Waits for a reason to stop, then drains the node. A fatal error or a further signal cuts this
 /// short.
 async fn wait_and_drain(
-    cluster: &Cluster,
+    observer: &Observer,
     drain: &Drain,
     signals: &mut Signals,
 ) -> Result<StopCause, ExitError> {
+    let cluster = &observer.cluster;
+
     // Watch for removal in a task. This function runs on the main thread, which would otherwise
     // wake up whenever the view changes.
     let mut removal = JoinSet::new();
@@ -343,7 +345,10 @@ async fn wait_and_drain(
     let cause = tokio::select! {
         signal = signals.next() => StopCause::Signal(signal),
         Some(Ok(())) = removal.join_next() => StopCause::Removed,
-        error = cluster.wait_for_fatal_error() => return Err(error),
+        error = cluster.wait_for_fatal_error() => {
+            observer.report_if_history_lost(&error).await;
+            return Err(error);
+        }
     };
     removal.shutdown().await;
 
@@ -373,6 +378,12 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
     let cluster = &observer.cluster;
     let chain_monitor = &observer.chain_monitor;
     let head = ChainHead::default();
+
+    tasks.spawn(
+        chain_monitor
+            .clone()
+            .complete_stops(cluster.clone(), config.times.clone()),
+    );
 
     chain_monitor.register(&observer.metrics, cluster.clone());
     tasks.spawn(chain_monitor.clone().maintain_tallies(

@@ -16,13 +16,15 @@
 
 mod effect;
 mod evidence;
+pub mod handover;
 pub mod plan;
+pub mod recovery;
 mod review;
 mod stop;
 
 pub use effect::{Effect, first_open_level, rehearse};
 pub use evidence::{ChainView, ChainViews, Evidence, Head};
-pub use review::{Intent, Objection, Resume, is_newer_watermark, review};
+pub use review::{Intent, Objection, Resume, review};
 pub use stop::{Sighting, Stop, StopRecord, StopRecords};
 
 /// How far above the chain head a request or a command can raise a high watermark. An octez-node
@@ -40,3 +42,7 @@ pub const OBSERVATION_LEVELS: u32 = 30;
 /// For how many levels an attestation counts as a sign that its signer is still running. That is a
 /// minute on Mainnet, because a small baker doesn't have rights at every level.
 pub const RECENT_LEVELS: u32 = 10;
+
+/// For how many levels at the end of an observation period the chain monitor is watching. The
+/// previous signer may have signed the first three.
+pub const WATCHED_LEVELS: u32 = OBSERVATION_LEVELS - 3;

@@ -147,8 +147,9 @@ pub fn allow_possession(state: &State, request: &PossessionRequest) -> PolicyDec
 /// this one has replaced. An unknown cluster has no refusal of its own, and yields `UnknownKey`.
 #[must_use]
 pub fn allow_fencing_order(state: &State, request: &FencingRequest) -> PolicyDecision {
-    let Some(key) = state.keys.get(&request.key) else {
-        return PolicyDecision::Refused(Refusal::UnknownKey);
+    let key = match find_key(state, &request.key) {
+        Ok(key) => key,
+        Err(refusal) => return PolicyDecision::Refused(refusal),
     };
     if !state.lost_clusters.contains_key(&request.cluster) {
         return PolicyDecision::Refused(Refusal::UnknownKey);
@@ -200,8 +201,19 @@ pub(crate) fn check_chain(key: &EnrolledKey, chain: ChainId) -> Result<Level, Re
         .ok_or(Refusal::ChainNotAllowed { chain })
 }
 
+/// Returns the key that a request is for.
+///
+/// A placeholder is refused here, because `apply` must treat it as enabled, as earlier versions do.
+fn find_key<'a>(state: &'a State, hash: &PublicKeyHash) -> Result<&'a EnrolledKey, Refusal> {
+    let key = state.keys.get(hash).ok_or(Refusal::UnknownKey)?;
+    if key.is_placeholder() {
+        return Err(Refusal::Disabled);
+    }
+    Ok(key)
+}
+
 fn check_request(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
-    let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
+    let key = find_key(state, &request.key)?;
     check_version(key, request.version)?;
     match &request.message {
         SignableMessage::Consensus(consensus) => check_consensus(key, consensus)?,
@@ -243,7 +255,7 @@ fn check_possession(state: &State, request: &PossessionRequest) -> Result<Policy
     let PossessionRequest {
         key: hash, bls_pk, ..
     } = request;
-    let key = state.keys.get(hash).ok_or(Refusal::UnknownKey)?;
+    let key = find_key(state, hash)?;
     let signed = authentication::possession_authentication_message(hash, bls_pk.as_ref());
     let possession =
         ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;

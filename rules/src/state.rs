@@ -251,6 +251,26 @@ impl State {
 }
 
 impl Policy {
+    /// Returns this policy without any permission.
+    ///
+    /// Its only authorized key is `key` itself. That tells it from a policy that is meant only for
+    /// proofs of possession, and makes earlier versions refuse those proofs to clients too.
+    #[must_use]
+    pub fn to_placeholder(&self, key: &PublicKey) -> Self {
+        Self {
+            kinds: BTreeSet::new(),
+            operations: BTreeSet::new(),
+            ballots: BTreeSet::new(),
+            authorized_keys: vec![key.clone()],
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether this policy came from [`Self::to_placeholder`].
+    pub fn is_placeholder_for(&self, key: &PublicKey) -> bool {
+        self.kinds.is_empty() && *self == self.to_placeholder(key)
+    }
+
     /// Returns the hashes of the authorized keys, without duplicates.
     pub fn authorized_key_hashes(&self) -> BTreeSet<PublicKeyHash> {
         self.authorized_keys.iter().map(PublicKey::hash).collect()
@@ -335,6 +355,16 @@ impl EnrolledKey {
             watermarks: BTreeMap::new(),
             bakers: BTreeMap::new(),
         }
+    }
+
+    /// Returns whether the key is disabled, or is a placeholder that is about to be.
+    pub fn is_stopped(&self) -> bool {
+        !self.enabled || self.is_placeholder()
+    }
+
+    /// Returns whether a recovery has yet to [restore](crate::change::recovery) this key's policy.
+    pub fn is_placeholder(&self) -> bool {
+        self.policy.is_placeholder_for(&self.public_key)
     }
 
     /// Returns whether the key can sign a proof of possession for another public key, as the

@@ -84,6 +84,14 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
         None => problems.extend(diagnose_running_cluster(facts, &explained)),
     }
 
+    for node in &facts.nodes {
+        if facts.contradicting_nodes.contains(&node.id) {
+            // The usual advice, to restart or replace the node, would discard what only it knows.
+            problems.retain(|problem| problem.node != Some(node.id));
+            problems.push(storage::lost_history(node));
+        }
+    }
+
     for problem in &mut problems {
         if problem.escalates && facts.lasting.contains(&Topic::of(problem)) {
             problem.severity = problem.severity.min(Severity::Soon);

@@ -80,6 +80,10 @@ pub struct Facts {
     /// The topics whose problems have lasted too long to be routine maintenance.
     #[serde(skip)]
     pub lasting: BTreeSet<Topic>,
+    /// The nodes that have shut down because the cluster's history contradicts their own. They
+    /// may have been replaced since.
+    #[serde(skip)]
+    pub contradicting_nodes: BTreeSet<NodeId>,
     /// The length of a minute, which tests shorten.
     #[serde(skip)]
     pub minute_ms: u64,

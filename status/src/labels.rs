@@ -64,6 +64,7 @@ labels! {
         Rival = "rival",
         Denounced = "denounced",
         OldNode = "old_node",
+        HistoryLost = "history_lost",
         NoCluster = "no_cluster",
         Removed = "removed",
         Starting = "starting",

@@ -31,6 +31,13 @@ pub struct NodeDiagnostics {
     pub host_names: BTreeMap<IpAddr, NodeName>,
     /// A fingerprint of each setting that must match on all nodes, or "" if it is unset.
     pub settings: BTreeMap<String, String>,
+    /// Like `settings`, but a difference doesn't fail `quorate check`. Versions up to 0.9.0 send
+    /// neither this field nor the next.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub advisory_settings: BTreeMap<String, String>,
+    /// Whether the node has no keystore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_voting_only: Option<bool>,
     /// Whether Prometheus has scraped the node recently.
     pub is_scraped: bool,
     /// The signer API's address and the ops port.

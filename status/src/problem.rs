@@ -27,6 +27,13 @@ pub struct Problem {
     pub commands: Vec<String>,
     /// The affected key, if the problem concerns a single key.
     pub key: Option<PublicKeyHash>,
+    /// Whether `quorate check` passes despite this problem.
+    #[serde(
+        default,
+        rename = "advisory",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub is_advisory: bool,
     /// The affected node, if the problem concerns a single node.
     #[serde(skip)]
     pub(crate) node: Option<NodeId>,
@@ -48,6 +55,7 @@ impl Problem {
             fix: String::new(),
             commands: Vec::new(),
             key: None,
+            is_advisory: false,
             node: None,
             aspect: None,
             escalates: false,

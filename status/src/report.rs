@@ -244,14 +244,20 @@ impl KeyCycleStats {
             blocks_due: key.blocks_due,
             bakers: key.last_level_by_baker.clone(),
             denunciations: key.denunciations,
-            other_signer: key.other_signer.clone().map(|(proof, _)| proof),
+            other_signer: reason_for_stop(key).cloned(),
             problem: problem.map(Problem::to_string),
         }
     }
 }
 
+/// Returns the proof of another signer for which the key is disabled.
+fn reason_for_stop(key: &KeyFacts) -> Option<&OtherSignerProof> {
+    let (proof, _) = key.other_signer.as_ref()?;
+    (!key.enabled).then_some(proof)
+}
+
 fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
-    if let Some((proof, _)) = &key.other_signer {
+    if let Some(proof) = reason_for_stop(key) {
         let evidence = if proof.shown_by.is_some() {
             "signature"
         } else {

@@ -117,6 +117,30 @@ async fn the_daily_check_finds_damaged_and_missing_key_files_r50() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
+async fn the_daily_check_reports_an_invalid_configuration_and_a_hanging_read_r50() {
+    let world = World::with(CURVES, "times.witness_interval_ms = 1").await;
+    fs::write(world.node(2).config(), "no_such_setting = 1").unwrap();
+    let pipe = world.dir().join("pipe");
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+    fs::rename(&pipe, world.node(3).data_dir().join("identity")).unwrap();
+
+    let are_both_reported = || async {
+        let problems = world.cluster.status(1).await.unwrap().problems();
+        [("n2", "quorate config check"), ("n3", "has not finished")]
+            .iter()
+            .all(|(node, fix)| {
+                problems
+                    .iter()
+                    .any(|problem| problem.diagnosis.contains(node) && problem.fix.contains(fix))
+            })
+    };
+    wait_for("the daily checks", PATIENCE * 2, are_both_reported)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
 async fn a_hung_or_failing_mirror_is_reported_and_stops_nothing_r50() {
     let mut world = World::with(CURVES, "rollback_guard_file = \"mirror\"").await;
 

@@ -83,9 +83,10 @@ async fn an_intact_node_reports_that_its_peers_lost_history_r51() {
             .signature();
     }
 
-    for _start in 0..2 {
-        assert_eq!(failed_start(&mut world, 3).await, Some(65));
-    }
+    assert_eq!(failed_start(&mut world, 3).await, Some(65));
+    assert_survivors_keep_reporting(&mut world, pair).await;
+
+    assert_eq!(failed_start(&mut world, 3).await, Some(65));
     let found = finding(&world, 3, "history_lost").await.unwrap();
     let advice: Vec<_> = found["commands"][0]
         .as_str()
@@ -95,6 +96,29 @@ async fn an_intact_node_reports_that_its_peers_lost_history_r51() {
         .collect();
     let export = world.quorate(3, &advice).await;
     assert!(export.contains("\"level\":77"), "{export}");
+}
+
+async fn assert_survivors_keep_reporting(world: &mut World, survivors: [u64; 2]) {
+    let metric = "quorate_problem{code=\"history_lost\"} 1";
+    for id in survivors {
+        wait_for_metric(world, id, metric).await;
+    }
+
+    for id in survivors {
+        shut_down(world, id).await;
+    }
+    for id in survivors {
+        world.start(id);
+    }
+    world
+        .cluster
+        .wait_until_nodes_ready(&survivors)
+        .await
+        .unwrap();
+    for id in survivors {
+        let found = finding(world, id, "history_lost").await.unwrap();
+        assert_eq!(found["cost"], "stake");
+    }
 }
 
 async fn bakery_at_level_100() -> Bakery {
@@ -158,8 +182,19 @@ async fn only_new_messages_far_below_a_known_head_are_refused_r51() {
         })
         .await;
 
+    // The local clock has no say in the lower bound.
+    bakery.chain.facts().fault = Fault::Stuck;
+    wait_for_head(&bakery, 0).await;
+    request(&bakery, follower, Kind::Block, 105)
+        .await
+        .conflict();
+    bakery.chain.facts().fault = Fault::None;
+    wait_for_head(&bakery, 110).await;
+
     bakery.chain.facts().fault = Fault::Restarts;
     wait_for_head(&bakery, 0).await;
+    // A poll that was under way can still have read the header.
+    bakery.chain.wait_for_requests("header", 9).await;
     request(&bakery, follower, Kind::Block, 105)
         .await
         .signature();

@@ -1,12 +1,19 @@
-//! R49: a safety stop holds if either the CLI or the node is newer than 0.8.0.
+//! R49: a safety stop holds if either the CLI or the node is newer than 0.8.0, and across
+//! upgrades and rollbacks.
 
+use std::fs;
+use std::path::Path;
+
+use test_kit::wait_for;
 use tokio::process::Command;
 
 use super::builds::release_build;
-use super::rolling::restart;
+use super::rolling::{restart, shut_down};
 use crate::keys::safety_stops::{APPLY, MIGRATE, Playbook};
+use crate::support::world::{PATIENCE, quorate};
 
 const VERSION_0_8_0: &str = "ee6df536";
+const VERSION_0_9_0: &str = "44b1745f";
 
 #[tokio::test]
 #[ignore = "in test-rest; needs earlier releases"]
@@ -72,4 +79,71 @@ async fn a_stop_survives_a_rollback_and_the_cli_enforces_it_r49() {
 
     playbook.succeeds(1, "key enable $KEY").await;
     assert!(playbook.0.policy().await.enabled);
+}
+
+async fn switch_to(playbook: &mut Playbook, build: &Path) {
+    for id in 1..=3 {
+        restart(&mut playbook.0.world, id, build).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "in test-rest; needs earlier releases"]
+async fn a_damaged_stop_from_0_9_0_stays_in_force_and_closes_only_its_true_level_r49() {
+    let mut playbook = Playbook::start().await;
+    switch_to(&mut playbook, &release_build(VERSION_0_9_0)).await;
+    playbook.0.wait_for_mempool_polls().await;
+    playbook.0.other_signs(110);
+    playbook.wait_for_alarm(true).await;
+
+    // That version's file has no checksum, so every node adopts the wrong level.
+    let file = playbook.0.world.node(1).data_dir().join("stops.json");
+    let is_saved = || async { file.exists() };
+    wait_for("stops.json", PATIENCE, is_saved).await.unwrap();
+    let stored = fs::read_to_string(&file).unwrap();
+    assert!(stored.contains(":110,"), "{stored}");
+    fs::write(&file, stored.replace(":110,", ":510,")).unwrap();
+    switch_to(&mut playbook, Path::new(quorate())).await;
+
+    playbook.wait_for_watermarks(110).await;
+    playbook.wait_for_alarm(true).await;
+    playbook
+        .is_refused(2, APPLY, "another signer was using it")
+        .await;
+    playbook.succeeds(1, "key enable $KEY").await;
+    playbook.succeeds(1, APPLY).await;
+    playbook.attest(140).await.signature();
+}
+
+#[tokio::test]
+#[ignore = "in test-rest; needs earlier releases"]
+async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49() {
+    let mut playbook = Playbook::start().await;
+
+    // Once the alarm is acknowledged, only `stops.json` says who stopped the key.
+    playbook.detect_other_signer(110).await;
+    playbook.succeeds(1, "key disable $KEY").await;
+    playbook.wait_for_alarm(false).await;
+    let world = &mut playbook.0.world;
+    for id in 1..=3 {
+        shut_down(world, id).await;
+    }
+    for id in 1..=3 {
+        world.cluster.node(id).unwrap().program = release_build(VERSION_0_9_0);
+        world.start(id);
+    }
+    world.ready().await;
+    playbook
+        .is_refused(3, APPLY, "another signer was using it")
+        .await;
+
+    playbook.succeeds(1, "key enable $KEY").await;
+    playbook.succeeds(1, "key disable $KEY").await;
+    switch_to(&mut playbook, Path::new(quorate())).await;
+    playbook.is_refused(2, APPLY, "as a safety stop").await;
+    playbook.attest_elsewhere(200, 0);
+    playbook.0.chain.facts().level = 220;
+    playbook
+        .succeeds(2, "key enroll $KEY --watermarks $CHAIN=200")
+        .await;
 }

@@ -5,10 +5,11 @@ use std::fs;
 use serde_json::json;
 use status::Status;
 use test_kit::octez_node::Fault;
+use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
 use crate::status::chain_monitor::bakery::Bakery;
-use crate::support::world::{CHAIN, Outcome, attestation, level_round};
+use crate::support::world::{CHAIN, Outcome, PATIENCE, attestation, level_round};
 
 pub(crate) const APPLY: &str = "key apply $FILE";
 pub(crate) const MIGRATE: &str = "key enroll $KEY --watermarks $CHAIN=99/0";
@@ -37,7 +38,7 @@ impl Playbook {
 
     /// Advances the chain to the block that contains another signer's attestation.
     pub(crate) fn attest_elsewhere(&self, level: u32, round: u32) {
-        let metadata = json!({ "consensus_key": self.0.hash });
+        let metadata = json!({ "consensus_key": self.0.hash, "delegate": self.0.hash });
         let content = json!({ "kind": "attestation", "round": round, "metadata": metadata });
         let path = format!("blocks/{}/operations/0", level + 1);
         self.0.chain.stub(&path, json!([{ "contents": [content] }]));
@@ -48,6 +49,19 @@ impl Playbook {
         self.0.wait_for_mempool_polls().await;
         self.0.other_signs(level);
         self.wait_for_alarm(true).await;
+        self.wait_for_watermarks(level).await;
+    }
+
+    pub(crate) async fn wait_for_watermarks(&self, level: u32) {
+        let are_there = || async {
+            let watermarks = self.0.policy().await.watermarks;
+            watermarks
+                .iter()
+                .all(|watermark| watermark.level.get() == level)
+        };
+        wait_for("the watermarks", PATIENCE, are_there)
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn wait_for_alarm(&self, is_raised: bool) {
@@ -91,7 +105,7 @@ impl Playbook {
         assert_eq!(self.0.policy().await, before, "{command}");
     }
 
-    async fn attest(&self, level: u32) -> Outcome {
+    pub(crate) async fn attest(&self, level: u32) -> Outcome {
         let message = attestation(&self.0.key, level_round(level, 0), 0);
         self.0
             .world

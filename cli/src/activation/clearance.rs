@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use node::admin::{CommandContext, explain_refusal, objections};
 use node::exit::ExitError;
 use raft_store::replica::Committed;
-use rules::change::{self, ChainViews, Effect, Evidence, Intent, Objection};
+use rules::change::{self, ChainViews, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
 use status::Rival;
 use tezos::PublicKeyHash;
@@ -54,14 +54,22 @@ impl Clearance {
         commands: Vec<OperatorCommand>,
     ) -> Result<Vec<ApprovedCommand>> {
         // The keys are read after the chain, so that their watermarks cover our own attestations.
-        let effects = change::rehearse(&to_state(&node.keys().await?), &commands)
+        let state = to_state(&node.keys().await?);
+        let effects = change::rehearse(&state, &commands)
             .map_err(|refusal| ExitError::failed(explain_refusal(&refusal)))?;
         let evidence = self.evidence(node, &effects).await?;
         refuse_if_any(&self.objections(&effects, self.intent, &evidence))?;
 
-        let approved = commands.into_iter().map(|command| ApprovedCommand {
-            context: self.context(&command),
-            command,
+        let approved = commands.into_iter().map(|command| {
+            let mut context = self.context(&command);
+            // A new key can only be under a stop of this plan's own making: that of a placeholder.
+            if command
+                .key()
+                .is_some_and(|key| !state.keys.contains_key(&key))
+            {
+                context.intent.resume = Resume::OnPurpose;
+            }
+            ApprovedCommand { command, context }
         });
         Ok(approved.collect())
     }
@@ -104,6 +112,8 @@ impl Clearance {
         let mut chains = self.chains.clone();
         for view in chains.values_mut() {
             view.attested.retain(|attester, _| Some(*attester) == key);
+            view.handed_over
+                .retain(|returning, _| Some(*returning) == key);
         }
 
         let intent = Intent {

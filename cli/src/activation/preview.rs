@@ -1,7 +1,7 @@
 //! Tells the operator what they are about to confirm, where a command's options don't show it.
 
 use node::admin::objections::diagnosis;
-use rules::change::{Effect, Objection, first_open_level};
+use rules::change::{Effect, Evidence, Objection, first_open_level, handover};
 use tezos::PublicKeyHash;
 
 use crate::ui::output;
@@ -10,6 +10,17 @@ use crate::ui::output;
 pub(super) fn warn_about_overrides(overridden: &[(PublicKeyHash, Objection)]) {
     for (key, objection) in overridden {
         output::danger(&diagnosis(*key, *objection));
+    }
+}
+
+pub(super) fn warn_if_handover_is_unverifiable(effect: &Effect, evidence: &Evidence) {
+    if handover::is_unverifiable(effect, evidence) {
+        output::danger(&format!(
+            "this lifts the safety stop of {}, because the imported watermarks are newer. Without \
+             `octez_node` for its chain, Quorate cannot confirm that another signer has used the \
+             key, or that it has stopped",
+            effect.key
+        ));
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use node::config::PasswordSource;
 use node::exit::ExitError;
 use node::keys::file::{self, public_keys};
+use raft_store::data_dir::layout;
 use raft_store::disk;
 use tezos::{PublicKey, SecretKey};
 
@@ -46,7 +47,7 @@ pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<Pub
     }
 
     for node in nodes {
-        let dir = node.data_dir().join("keys");
+        let dir = node.data_dir().join(layout::KEY_FILES);
         disk::create_dir(&dir).map_err(ExitError::failed)?;
         if plan.tokens.contains(&node.id()) {
             token::create(node, secrets.iter().map(|(secret, _)| secret)).await?;
@@ -73,7 +74,7 @@ fn from_key_files(nodes: &[NodeProcess], password_file: &Path) -> Option<Vec<Pub
     let password = PasswordSource::File(password_file.to_owned()).read().ok()?;
     let keys_by_node: Vec<_> = nodes
         .iter()
-        .map(|node| public_keys(&node.data_dir().join("keys"), &password).ok())
+        .map(|node| public_keys(&node.data_dir().join(layout::KEY_FILES), &password).ok())
         .collect::<Option<_>>()?;
 
     let first = keys_by_node.first()?;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use node::config::PARENT_PID_VARIABLE;
 use node::exit::ExitError;
+use raft_store::data_dir::layout;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::deadline::{STEP_TIMEOUT, wait_for};
@@ -100,7 +101,7 @@ impl NodeProcess {
 
     /// Creates a client for the node's admin socket.
     pub fn admin(&self) -> Result<AdminClient> {
-        AdminClient::new(&self.data_dir().join("admin.sock"), STEP_TIMEOUT)
+        AdminClient::new(&self.data_dir().join(layout::ADMIN_SOCKET), STEP_TIMEOUT)
     }
 
     /// Runs a `quorate` command with the configuration of this node, and returns its output.

@@ -12,6 +12,7 @@ use node::exit::ExitError;
 use node::keys::pin::PinSource;
 use node::keys::sealed::Sealed;
 use node::keys::token::token_config;
+use raft_store::data_dir::layout;
 use raft_store::disk;
 use tezos::{Curve, SecretKey};
 
@@ -56,7 +57,7 @@ pub(super) async fn create(
     secrets: impl Iterator<Item = &SecretKey>,
 ) -> Result<()> {
     let tokens_dir = node.dir.join("tokens");
-    let sealed_dir = node.data_dir().join("sealed");
+    let sealed_dir = node.data_dir().join(layout::SEALED_FILES);
     for dir in [&tokens_dir, &sealed_dir] {
         if dir.exists() {
             fs::remove_dir_all(dir).map_err(file_error(dir))?;

@@ -12,7 +12,7 @@ use node::admin::WatermarkExport;
 use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
 use node::exit::ExitError;
 use node::run::harden;
-use raft_store::data_dir::DataDir;
+use raft_store::data_dir::{DataDir, layout};
 use raft_store::disk;
 use raft_store::identity::ClusterState;
 use rules::member::Member;
@@ -169,7 +169,7 @@ impl Machine {
     pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>> {
         self.stop().await?;
         // The task doesn't report where it moves the old node, so predict the name before it runs.
-        let old = disk::first_unused_path(&self.config()?.data_dir.join("old-node-"));
+        let old = disk::first_unused_path(&self.config()?.data_dir.join(layout::ARCHIVE_PREFIX));
         Task::CreateNode(members.to_vec()).run::<()>(&self.config_file)?;
         self.enable_and_start().await?;
         Ok(old.exists().then_some(old))

@@ -20,6 +20,31 @@ pub(crate) fn set(document: &mut DocumentMut, field: &str, text: &str) {
     }
 }
 
+/// Sets a field by its dotted name. A table becomes a section of its own.
+pub(crate) fn set_nested(
+    document: &mut DocumentMut,
+    name: &str,
+    value: &toml::Value,
+) -> Result<(), String> {
+    let mut item = document.as_item_mut();
+    for part in name.split('.') {
+        let table = item
+            .as_table_mut()
+            .ok_or_else(|| format!("{name} is not in a table"))?;
+        item = table.entry(part).or_insert_with(toml_edit::table);
+    }
+
+    let value: Value = value
+        .to_string()
+        .parse()
+        .map_err(|_invalid| format!("{name} has an invalid value"))?;
+    *item = match Item::from(value).into_table() {
+        Ok(table) => table.into(),
+        Err(scalar) => scalar,
+    };
+    Ok(())
+}
+
 /// Returns the keystore that `setup` and `join` start with.
 pub(crate) fn default_keystore(password_file: &Path) -> Table {
     let password_file = password_file.to_string_lossy();

@@ -32,11 +32,15 @@ use super::onboarding::device::SignerChoice;
 use super::recover::guided;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::recovery::recovery_files;
+use crate::recovery::{backups, recovery_files};
 use crate::ui::output;
 
 impl Setup {
-    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+    pub(crate) async fn run(mut self, machine: &Machine) -> Result<()> {
+        if !self.backups.is_empty() && machine.has_node() {
+            self.backups = backups::without_own(&self.backups, &machine.admin_client()?).await?;
+        }
+
         self.run_steps(machine).await?;
         next_steps::show_status_page(machine)
     }

@@ -1,9 +1,8 @@
 //! Writes and reads backups, which contain the signing policies and high watermarks but no secrets.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use node::admin::{EXPORT_FORMAT, WatermarkExport};
+use node::admin::{BackupKind, EXPORT_FORMAT, WatermarkExport};
 use node::exit::ExitError;
 use raft_store::disk;
 use rules::command::OperatorCommand;
@@ -51,7 +50,9 @@ async fn try_back_up(machine: &Machine) -> Result<()> {
 pub(crate) fn write(export: &WatermarkExport, dir: &Path) -> Result<PathBuf> {
     user::check_links(dir)?;
     disk::create_dir(dir).map_err(ExitError::io)?;
-    export.write_into(dir).map_err(ExitError::io)
+    export
+        .write_into(dir, BackupKind::Requested)
+        .map_err(ExitError::io)
 }
 
 /// Tells the cluster about a backup, so that its status shows it.
@@ -63,17 +64,8 @@ pub(crate) async fn record(node: &AdminClient, export: &WatermarkExport) -> Resu
 
 /// Deletes all but the newest backups of the node that made this export.
 pub(crate) fn prune(export: &WatermarkExport, dir: &Path, keep: usize) -> Result<()> {
-    // The list is sorted by name, which puts the lowest log index first.
-    let mut backups = list_dir(dir).map_err(ExitError::io)?;
-    backups.retain(|path| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with(&export.prefix()) && name.ends_with(".json")
-    });
-
-    // Even `--keep 0` must not delete the backup that was just written.
-    let excess = backups.len().saturating_sub(keep.max(1));
-    for path in backups.iter().take(excess) {
-        fs::remove_file(path).map_err(ExitError::io)?;
+    for (kind, keep) in [(BackupKind::Requested, keep), (BackupKind::AfterChange, 1)] {
+        export.prune(dir, kind, keep).map_err(ExitError::io)?;
     }
     Ok(())
 }
@@ -85,6 +77,35 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<OldCluster> {
 
 /// Reads backups and directories of backups, without combining them.
 pub(crate) fn read_each(paths: &[PathBuf]) -> Result<Vec<WatermarkExport>> {
+    list_files(paths)?
+        .iter()
+        .map(|file| read_file(file))
+        .collect()
+}
+
+/// Leaves out the backups that a working cluster has written itself, unless there are no others.
+///
+/// A new cluster writes one as soon as it has a key, possibly beside those that it's recovering
+/// from. That must not keep the same command from finishing an interrupted recovery.
+pub(crate) async fn without_own(paths: &[PathBuf], node: &AdminClient) -> Result<Vec<PathBuf>> {
+    let own_cluster = match node.status().await {
+        Ok(status) if status.fault_tolerance.is_some() => status.facts.cluster_id,
+        Ok(_) | Err(_) => return Ok(paths.to_vec()),
+    };
+
+    let mut others = Vec::new();
+    for file in list_files(paths)? {
+        if Some(read_file(&file)?.cluster_id) != own_cluster {
+            others.push(file);
+        }
+    }
+    if others.is_empty() {
+        return Ok(paths.to_vec());
+    }
+    Ok(others)
+}
+
+fn list_files(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
         if !path.is_dir() {
@@ -105,8 +126,7 @@ pub(crate) fn read_each(paths: &[PathBuf]) -> Result<Vec<WatermarkExport>> {
         }
         files.extend(backups);
     }
-
-    files.iter().map(|file| read_file(file)).collect()
+    Ok(files)
 }
 
 fn read_file(path: &Path) -> Result<WatermarkExport> {

@@ -45,21 +45,40 @@ async fn check_effects(
     let replica = admin.cluster.replica().ok_or_else(ApiError::no_cluster)?;
     let effects = change::rehearse(&replica.state(), slice::from_ref(command))?;
 
-    let evidence = gather_evidence(admin, &effects, context, deadline).await;
+    let mut evidence = gather_evidence(admin, &effects, context, deadline).await;
     let intent = match context {
         Some(context) => context.intent,
         None => intent_of_older_cli(command, &replica.state()),
     };
-    for effect in &effects {
-        let Some(&objection) = change::review(effect, intent, &evidence).first() else {
-            continue;
-        };
 
-        tracing::warn!(%command, ?objection, "refused an operator command");
-        return Err(ApiError::conflict(match context {
+    // An older CLI hasn't looked for the evidence of a handover.
+    let lacks_evidence = effects.iter().any(|effect| {
+        change::review(effect, intent, &evidence).contains(&Objection::UnconfirmedHandover)
+    });
+    if lacks_evidence && let Some(octez_node) = &admin.config.octez_node {
+        let state = State::clone(&replica.state());
+        let view = evidence.chains.entry(octez_node.chain()).or_default();
+        timeout_at(
+            deadline,
+            octez_node.search_handovers(&effects, &state, view),
+        )
+        .await
+        .ok();
+    }
+
+    for effect in &effects {
+        let objections = change::review(effect, intent, &evidence);
+        if objections.is_empty() {
+            continue;
+        }
+
+        tracing::warn!(%command, ?objections, "refused an operator command");
+        let explain = |objection| match context {
             Some(_) => objections::refusal(effect.key, objection),
             None => refusal_for_older_cli(effect, objection),
-        }));
+        };
+        let lines: Vec<_> = objections.into_iter().map(explain).collect();
+        return Err(ApiError::conflict(lines.join("\n")));
     }
     Ok(())
 }

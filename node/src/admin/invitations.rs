@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use raft_store::data_dir::DataDir;
+use raft_store::data_dir::{DataDir, layout};
 use raft_store::replica::system_clock;
 use raft_store::runtime::lock_blocking;
 use rules::NodeId;
@@ -26,7 +26,7 @@ use status::{NodeReport, Status};
 use tokio::sync::broadcast::Receiver;
 
 use super::Admin;
-use crate::facts::{load, store};
+use crate::facts::{Checksummed, load, store};
 use crate::keys::delivery::tokens;
 use crate::metrics::RequestOutcome;
 use crate::peers::invitation::{
@@ -35,10 +35,6 @@ use crate::peers::invitation::{
 use crate::peers::join_protocol::OperatorService;
 use crate::peers::probe::fetch_fingerprint;
 use crate::peers::resolver;
-
-/// Stores the invitation together with this node's fingerprint, so that a node created later in the
-/// same directory doesn't inherit it.
-const INVITATION_FILE: &str = "invitation.json";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESERVED_NAMES_MAX: usize = 64;
@@ -52,10 +48,13 @@ pub(super) struct InvitationState {
 
 impl InvitationState {
     pub(super) fn load(dir: &DataDir) -> Self {
-        let stored: Option<(Fingerprint, Option<Invitation>)> =
-            load(&dir.path().join(INVITATION_FILE));
+        // A node that was created later in the same directory must not inherit the invitation.
+        let stored: Option<(Fingerprint, Option<Checksummed<Invitation>>)> =
+            load(&dir.path().join(layout::INVITATION));
         let invitation = match stored {
-            Some((owner, invitation)) if owner == dir.fingerprint() => invitation,
+            Some((owner, Some(Checksummed(invitation)))) if owner == dir.fingerprint() => {
+                Some(invitation)
+            }
             _ => None,
         };
         Self {
@@ -153,8 +152,8 @@ impl Admin {
     ) -> Result<(), String> {
         let dir = self.cluster.data_dir();
         store(
-            &dir.path().join(INVITATION_FILE),
-            &(dir.fingerprint(), &new),
+            &dir.path().join(layout::INVITATION),
+            &(dir.fingerprint(), new.as_ref().map(Checksummed)),
         )
         .map_err(|error| error.to_string())?;
         self.observer.diagnostics.lock().invitation.clone_from(&new);
@@ -209,6 +208,8 @@ impl Admin {
             name: name.clone(),
             member,
             is_voting_only,
+            is_role_unknown: !is_voting_only
+                && replaces_voting_only(&status, &invitation, &name, &address) != Some(false),
         })?;
         if fingerprint.is_some() {
             self.store_invitation(&mut state, Some(admitted.clone()))?;
@@ -245,7 +246,8 @@ impl Admin {
             .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled));
         Ok(JoinResponse {
             host: status.own_name().parse()?,
-            replaces_voting_only: replaces_voting_only(status, &invitation, &name, address),
+            replaces_voting_only: replaces_voting_only(status, &invitation, &name, address)
+                == Some(true),
             name,
             version: Version::current(),
             now_s: system_clock()().as_secs(),
@@ -255,11 +257,9 @@ impl Admin {
             guests: invitation.guests,
             octez_node: octez_node.filter(|_| !is_secret).cloned(),
             has_secret_octez_node: is_secret,
-            times: self.config.times.non_default_settings(),
-            heartbeat_url: self.config.heartbeat_url.clone(),
+            inherited: self.config.equal_settings(),
             has_outage: status.has_outage(),
-            settings: self.config.common_settings(),
-            baker: self.config.baker,
+            settings: self.config.fingerprints().into_all(),
             has_hsm: tokens(&self.config).next().is_some(),
             has_shares: !status.shared_keys.is_empty(),
             device_keys: device_keys.collect(),
@@ -309,22 +309,35 @@ impl Admin {
     }
 }
 
-/// Returns whether a new machine inherits the voting-only role. If the invitation replaces nodes
-/// with different roles, only a matching name or address shows whose place it takes.
+/// Returns whether a new machine takes the place of a voting-only node, or `None` if we can't tell.
+/// If the invitation replaces several nodes, only a matching name or address singles one out.
 fn replaces_voting_only(
     status: &Status,
     invitation: &Invitation,
     name: &str,
     address: &Address,
-) -> bool {
-    let (voting_only, others): (Vec<_>, Vec<_>) = status
+) -> Option<bool> {
+    let (matching, others): (Vec<_>, Vec<_>) = status
         .nodes
         .iter()
         .filter(|node| invitation.replaces.contains(&node.id))
-        .partition(|node| node.votes_only);
-    voting_only
+        .partition(|node| node.name == name || node.address == *address);
+    let candidates = if matching.is_empty() {
+        others
+    } else {
+        matching
+    };
+
+    if candidates
         .iter()
-        .any(|node| others.is_empty() || node.name == name || node.address == *address)
+        .all(|node| node.votes_only_known && !node.votes_only)
+    {
+        return Some(false);
+    }
+    candidates
+        .iter()
+        .all(|node| node.votes_only)
+        .then_some(true)
 }
 
 fn check_not_member(

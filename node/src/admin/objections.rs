@@ -26,6 +26,20 @@ pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
             "this would enable {key}, which was disabled as a safety stop. You can be slashed if \
              another signer is using the key"
         ),
+        Objection::StoppedForUnknownReason => format!(
+            "this would enable {key}, which is under a safety stop whose reason is unknown, as it \
+             is after a recovery. You can be slashed if another signer is using the key"
+        ),
+        Objection::UnfinishedRecovery => {
+            format!(
+                "the recovery of {key} was interrupted, so its policy does not allow anything yet"
+            )
+        }
+        Objection::UnconfirmedHandover => format!(
+            "this would enable {key}, which was disabled as a safety stop. The imported watermarks \
+             are newer, but octez-node has not confirmed that another signer attested near their \
+             level. A baker's file also records the requests that Quorate refused"
+        ),
         Objection::StillAttesting { chain, level } => format!(
             "this would enable {key}, but its other signer seems to be running: it has recently \
              attested level {level} on {chain}"
@@ -60,9 +74,17 @@ pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
 fn fix(key: PublicKeyHash, objection: Objection) -> String {
     match objection {
         Objection::NoPreflight => "Run the command again.".to_owned(),
-        Objection::StoppedByMonitor | Objection::StoppedByOperator => format!(
-            "Once every other signer is off for good, run `quorate key enable {key}`, or run this \
-             command once with --override-stop.\n\
+        Objection::UnfinishedRecovery => format!(
+            "Run the recovery command again, in a terminal. If you no longer have the backup, run \
+             `quorate key disable {key}`, and set a policy with `quorate key enroll`."
+        ),
+        Objection::StoppedByMonitor
+        | Objection::StoppedByOperator
+        | Objection::StoppedForUnknownReason
+        | Objection::UnconfirmedHandover => format!(
+            "Once every other signer is off for good, run this command in a terminal without \
+             --yes, and confirm the warning. Without a terminal, add --override-stop this once. If \
+             there are no watermarks to import, `quorate key enable {key}` works too.\n\
              To leave the key disabled, take it out of your script (in a keys file, set \
              `enabled = false`)."
         ),

@@ -214,12 +214,13 @@ async fn propose(
     headers: HeaderMap,
     Json(command): Json<OperatorCommand>,
 ) -> Result<Json<Committed>, ApiError> {
-    if admin.cluster.replica().is_none() {
-        return Err(ApiError::no_cluster());
-    }
+    let replica = admin.cluster.replica().ok_or_else(ApiError::no_cluster)?;
     let context = command_context(&headers)?;
     checks::check(&admin, &command, context.as_ref()).await?;
 
+    let before = command
+        .key()
+        .and_then(|key| replica.state().keys.get(&key).cloned());
     let text = command.to_string();
     let committed = admin
         .cluster
@@ -235,14 +236,18 @@ async fn propose(
 
     match committed.outcome {
         ApplyOutcome::Refused(refusal) => Err(refusal.into()),
-        ApplyOutcome::Applied { .. } => {
-            let is_from_keys_file = context.is_some_and(|context| context.intent.is_from_keys_file);
-            admin
-                .observer
-                .chain_monitor
-                .note_command(&command, is_from_keys_file);
-            // The command has taken effect either way. A failed save is logged when it's retried.
-            admin.observer.save_records().ok();
+        ApplyOutcome::Applied { generation } => {
+            // If this node was behind, it can't tell what the command did, and records nothing.
+            if let Some(before) =
+                before.filter(|key| key.generation.saturating_add(1) == generation)
+            {
+                let is_from_keys_file =
+                    context.is_some_and(|context| context.intent.is_from_keys_file);
+                admin
+                    .observer
+                    .note_command(&before, &command, is_from_keys_file)
+                    .await;
+            }
             Ok(Json(committed))
         }
         ApplyOutcome::Internal

@@ -1,15 +1,13 @@
 //! Exports the high watermarks of all keys, as a backup or for migration to another signer.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use raft_store::data_dir::PeerRecords;
 use raft_store::disk;
 use raft_store::replica::system_clock;
-use raft_store::runtime::run_blocking;
 use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
 use rules::{ClusterId, NodeId};
@@ -25,6 +23,31 @@ use crate::keys::threshold_keys::{SplitHistory, ThresholdKeys};
 
 /// The version of the export. A reader refuses a version that it does not know.
 pub const EXPORT_FORMAT: u16 = 1;
+
+/// Why a backup was written. Each kind is pruned separately, so that a burst of changes can't push
+/// out the daily backups.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum BackupKind {
+    /// A command wrote the backup, usually from the daily timer.
+    Requested,
+    /// The node wrote the backup after a key or the membership had changed.
+    AfterChange,
+}
+
+impl BackupKind {
+    const fn suffix(self) -> &'static str {
+        match self {
+            Self::Requested => ".json",
+            Self::AfterChange => "-change.json",
+        }
+    }
+
+    fn of_file(name: &str) -> Option<Self> {
+        [Self::AfterChange, Self::Requested]
+            .into_iter()
+            .find(|kind| name.ends_with(kind.suffix()))
+    }
+}
 
 /// Every key's policy and high watermarks as of one log entry (R42). This is enough to recover into
 /// a new cluster.
@@ -73,6 +96,13 @@ pub struct ExportedKey {
     pub splits: Option<SplitHistory>,
     #[serde(flatten)]
     pub enrolled: KeyPolicyReport,
+}
+
+impl ExportedKey {
+    /// Returns whether the key was enabled, and not merely as a placeholder.
+    pub fn was_enabled(&self) -> bool {
+        self.enrolled.enabled && !self.enrolled.policy.is_placeholder_for(&self.public_key)
+    }
 }
 
 impl WatermarkExport {
@@ -161,14 +191,30 @@ impl WatermarkExport {
     }
 
     /// Returns the file name prefix shared by all backups from the same source.
-    pub fn prefix(&self) -> String {
+    fn prefix(&self) -> String {
         let source = if self.from_disk { "disk" } else { "node" };
         format!("watermarks-{:.8}-{source}{}-", self.cluster_id, self.node)
     }
 
+    /// Deletes all but the newest backups of this kind that came from the same source.
+    pub fn prune(&self, dir: &Path, kind: BackupKind, keep: usize) -> io::Result<()> {
+        let mut backups = Vec::new();
+        for entry in fs::read_dir(dir).map_err(|error| disk::with_path_context(dir, error))? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if name.starts_with(&self.prefix()) && BackupKind::of_file(&name) == Some(kind) {
+                backups.push(dir.join(name));
+            }
+        }
+
+        // Names sort by log index. Even `--keep 0` must not delete the backup that was just written.
+        backups.sort();
+        backups.truncate(backups.len().saturating_sub(keep.max(1)));
+        backups.iter().try_for_each(|backup| disk::remove(backup))
+    }
+
     /// Writes a backup into `dir` and returns its path. File names sort by log index.
-    pub fn write_into(&self, dir: &Path) -> io::Result<PathBuf> {
-        // The node and a command can back up the same entry at once, and would then share one
+    pub fn write_into(&self, dir: &Path, kind: BackupKind) -> io::Result<PathBuf> {
+        // Two processes can write a backup of the same name at once, and would then share one
         // temporary file. Some network file systems can't lock a directory, which must not prevent
         // the backup.
         let lock = File::open(dir);
@@ -176,7 +222,12 @@ impl WatermarkExport {
             lock.lock().ok();
         }
 
-        let file = dir.join(format!("{}{:012}.json", self.prefix(), self.applied));
+        let file = dir.join(format!(
+            "{}{:012}{}",
+            self.prefix(),
+            self.applied,
+            kind.suffix()
+        ));
         let text = serde_json::to_vec_pretty(self)?;
         disk::write_atomically(&file, &[&text, b"\n"])?;
 
@@ -203,55 +254,6 @@ impl Admin {
     }
 }
 
-/// Writes a backup whenever the members or their addresses change, because a recovery looks for the
-/// old nodes at the addresses in its backup. Runs until aborted.
-pub(crate) async fn back_up_members(admin: Arc<Admin>) {
-    let peers = admin.cluster.data_dir().peer_records();
-    let mut previous = None;
-
-    loop {
-        admin
-            .cluster
-            .ticker()
-            .next(admin.config.times.hello_interval)
-            .await;
-
-        let nodes = admin.cluster.view().borrow().nodes.clone();
-        let members: Vec<_> = nodes
-            .iter()
-            .map(|(id, node)| (peers.with_current_address(*id, &node.member), node.status))
-            .collect();
-        if previous.is_some_and(|previous| previous != members) {
-            back_up(&admin);
-        }
-        previous = Some(members);
-    }
-}
-
-/// Writes a backup, unless there is no backup directory or no key to back up.
-fn back_up(admin: &Admin) {
-    let dir = &admin.config.backup_dir;
-    if !run_blocking(|| dir.is_dir()) {
-        return;
-    }
-    // This backup doesn't wait for a quorum.
-    let confirmed = false;
-    let Some(export) = admin.export(confirmed) else {
-        return;
-    };
-    if export.keys.is_empty() {
-        return;
-    }
-
-    if let Err(error) = run_blocking(|| export.write_into(dir)) {
-        tracing::warn!(
-            %error,
-            "cannot write a backup after the membership change; run `quorate watermarks export \
-             --out DIR`"
-        );
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::thread;
@@ -273,7 +275,9 @@ mod tests {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for _ in 0..10 {
-                        export.write_into(dir.path()).unwrap();
+                        export
+                            .write_into(dir.path(), BackupKind::Requested)
+                            .unwrap();
                     }
                 });
             }

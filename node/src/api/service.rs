@@ -261,7 +261,7 @@ impl SignerService {
         let bakers: BTreeSet<&PublicKey> = state
             .keys
             .values()
-            .filter(|key| key.enabled)
+            .filter(|key| !key.is_stopped())
             .flat_map(|key| &key.policy.authorized_keys)
             .collect();
         let clients: BTreeSet<_> = bakers.into_iter().map(PublicKey::hash).collect();

@@ -60,7 +60,9 @@ impl Collector for ChainMonitorMetrics {
             chain_monitor.shared.missed_attestations.count(*hash, 0);
             chain_monitor.shared.missed_blocks.count(*hash, 0);
 
-            let proof = records.other_signer_proof(*hash, key);
+            let proof = records
+                .other_signer_proof(*hash, key)
+                .filter(|_| !key.enabled);
             let level = proof.map_or(0, |proof| proof.level.get());
             levels.get_or_create(&label(*hash)).set(level.into());
 

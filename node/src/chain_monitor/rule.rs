@@ -8,6 +8,7 @@
 //! The signer that this cluster replaced held the key legitimately, so only recent messages count.
 //! They are judged against the chain's head and the key's [first level](rules::state::Chains).
 
+use rules::change::WATCHED_LEVELS;
 use rules::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level};
@@ -16,9 +17,6 @@ use crate::octez_node::mempool::MempoolPreattestation;
 
 /// A signer that was stopped in time may still have signed the two levels after the head.
 const ABOVE_HEAD: u32 = 3;
-
-/// `key enroll --head` skips 30 levels, and the previous signer may have signed the first three.
-const BELOW_FIRST_LEVEL: u32 = 27;
 
 /// Limits the CPU time that one response can consume. An honest one has two or three signatures.
 const VERIFIED_MAX: usize = 10;
@@ -70,7 +68,7 @@ fn is_recent(key: &EnrolledKey, head: Level, message: &ConsensusMessage) -> bool
     let level = message.level_round().level.get();
     let first_level = key.policy.chains.first_level(message.chain());
     level >= head.get().saturating_add(ABOVE_HEAD)
-        && first_level.is_some_and(|first| level >= first.get().saturating_sub(BELOW_FIRST_LEVEL))
+        && first_level.is_some_and(|first| level >= first.get().saturating_sub(WATCHED_LEVELS))
 }
 
 #[cfg(test)]

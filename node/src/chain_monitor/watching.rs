@@ -15,18 +15,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_store::audit::AuditEvent;
 use raft_store::replica::Replica;
-use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
-use rules::mutant::{self, Mutant};
-use rules::names::Address;
 use rules::state::EnrolledKey;
-use status::OtherSignerProof;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::{ChainMonitor, rule};
-use crate::cluster::{Cluster, after, verify_other_signer};
+use crate::cluster::{Cluster, verify_other_signer};
 use crate::config::{MONITOR_POLLS_PER_MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::MempoolPreattestation;
@@ -160,110 +155,6 @@ impl ChainMonitor {
         }
 
         *self.shared.unmonitored_reason.lock() = reason;
-    }
-
-    /// Disables a key if `find_proof` returns a message that only another signer can have signed.
-    /// `shown_by` is the node that announced the message, or `None` if it came from the mempool.
-    ///
-    /// Returns `Some` if the proof was confirmed, whether or not the command then committed.
-    async fn disable_if_proven(
-        &self,
-        hash: PublicKeyHash,
-        shown_by: Option<Address>,
-        find_proof: impl Fn(&EnrolledKey) -> Option<MempoolPreattestation>,
-        cluster: &Cluster,
-        times: &Times,
-    ) -> Option<()> {
-        let replica = cluster.replica()?;
-        let evaluate = || {
-            let key = replica.state().keys.get(&hash).cloned()?;
-            Some((find_proof(&key)?, key.generation))
-        };
-
-        // A deposed or newly elected leader may not know the latest grants, and could mistake the
-        // cluster's own signature for proof. The first evaluation only saves a round trip in the
-        // common case. The one that counts follows a quorum's confirmation of our state.
-        evaluate()?;
-        confirm_state(replica, after(cluster.request_timeout())).await?;
-        let (MempoolPreattestation { message, signature }, generation) = evaluate()?;
-
-        let LevelRound { level, round } = message.level_round();
-        let proof = OtherSignerProof {
-            chain: message.chain(),
-            level,
-            round,
-            bytes: hex::encode(message.bytes()),
-            signature: signature.clone(),
-            at_s: cluster.now().as_secs(),
-            // The generation that the key will have once it has been disabled.
-            generation: generation.saturating_add(1),
-            shown_by,
-        };
-        replica.auditor().emit(|| AuditEvent::OtherSigner {
-            key: hash,
-            bytes: message.bytes(),
-            signature: &signature,
-        });
-        tracing::error!(
-            key = %hash,
-            %level,
-            %round,
-            bytes = proof.bytes,
-            %signature,
-            shown_by = proof.shown_by.as_deref(),
-            "disabling this key because another signer is using it; run `quorate status` for \
-             next steps"
-        );
-
-        self.disable_key(hash, proof, cluster, times).await;
-        Some(())
-    }
-
-    /// Records a confirmed proof and disables its key.
-    ///
-    /// An operator's command can commit first and take the generation. Its author didn't know about
-    /// the proof, so the stop carries over to the next generation.
-    async fn disable_key(
-        &self,
-        hash: PublicKeyHash,
-        mut proof: OtherSignerProof,
-        cluster: &Cluster,
-        times: &Times,
-    ) {
-        let deadline = after(times.operator_deadline);
-        loop {
-            // Record the proof first, because the command can commit even if we never get a reply.
-            self.add_finding(hash, proof.clone());
-            let disable = OperatorCommand::Disable {
-                key: hash,
-                generation: proof.generation.saturating_sub(1),
-            };
-
-            let committed = cluster.propose(disable, deadline).await;
-            match committed.map(|committed| committed.outcome) {
-                Ok(ApplyOutcome::Applied { .. }) => return,
-                Ok(ApplyOutcome::Refused(Refusal::Generation { actual, .. })) => {
-                    // If that command disabled the key, moving the stop would suspend it until
-                    // our next command commits.
-                    if self.has_stopped(hash, cluster) {
-                        return;
-                    }
-                    proof.generation = actual.saturating_add(1);
-                }
-                outcome => {
-                    tracing::error!(key = %hash, ?outcome, "the key may not be disabled yet");
-                    return;
-                }
-            }
-        }
-    }
-
-    /// Returns whether the key is disabled, with a finding as the recorded reason.
-    fn has_stopped(&self, hash: PublicKeyHash, cluster: &Cluster) -> bool {
-        cluster
-            .replica()
-            .and_then(|replica| replica.state().keys.get(&hash).cloned())
-            .is_some_and(|key| self.records().other_signer_proof(hash, &key).is_some())
     }
 }
 
@@ -442,14 +333,3 @@ impl KeyWatch {
         self.error.clone()
     }
 }
-
-/// Waits until a quorum has confirmed that this node's state is current.
-async fn confirm_state(replica: &Replica, deadline: Instant) -> Option<()> {
-    if mutant::active(Mutant::OwnSignatureAccused) {
-        return Some(());
-    }
-    replica.read_barrier(deadline).await.ok()
-}
-
-#[cfg(test)]
-mod tests;

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raft_store::data_dir::REPLACE_ADVICE;
 use raft_store::hello::Hello;
@@ -27,11 +28,11 @@ use rules::member::Member;
 use rules::names::Version;
 use status::StuckReason;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::hello_channel::{HelloChannel, HelloReply};
 use super::raft::node::RaftNode;
-use super::{Capabilities, Context, Rivals};
+use super::{Capabilities, Cluster, Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Cause, Exit, ExitError};
 use crate::hello::{Extensions, Latency};
@@ -120,6 +121,33 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
         }
 
         gossip.stop_if_duplicate();
+    }
+}
+
+impl Cluster {
+    /// Sends every peer one more hello before this node exits with a fatal error. Signing and Raft
+    /// stop first, because the node must take no further part in the cluster.
+    pub(crate) async fn send_final_hellos(&self) {
+        let gossip = &self.0.gossip;
+        let Some(raft_node) = gossip.context.raft_node.get() else {
+            return;
+        };
+
+        self.clear_key_holder();
+        let mut peers = raft_node.members();
+        peers.remove(&raft_node.binding.me);
+        let sending = async {
+            raft_node.raft.shutdown().await.ok();
+            join_all(
+                peers
+                    .iter()
+                    .map(|(id, member)| gossip.exchange(raft_node, *id, member)),
+            )
+            .await;
+        };
+        timeout(gossip.context.times.response_timeout(), sending)
+            .await
+            .ok();
     }
 }
 

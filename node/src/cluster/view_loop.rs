@@ -48,7 +48,16 @@ pub(super) async fn run(
         pins.replace(raft_node.pins());
 
         let mut view = current_view(&context, &raft_node);
-        if let StateCheck::Diverged { nodes, entry } = &view.state_check {
+        let state_check = view.state_check.clone();
+
+        // Openraft updates the server metrics, which wake this loop, just before the full metrics
+        // that the view is built from. If we ran in between, look again shortly.
+        let is_stale = view.leader != server_metrics.borrow_watched().current_leader;
+        progress.update(&mut view, &raft_node.log, &context.times);
+        context.view.send_replace(view);
+
+        // The view comes first, because it tells the exiting node to warn its peers.
+        if let StateCheck::Diverged { nodes, entry } = state_check {
             let message = format!(
                 "this node's state has diverged from nodes {nodes:?} at log entry {entry}; leave \
                  this node stopped, or {REPLACE_ADVICE}. If those nodes were restored or lost \
@@ -57,12 +66,6 @@ pub(super) async fn run(
             );
             context.stop(ExitError::new(Exit::Damaged, message).with_cause(Cause::Distrusted));
         }
-
-        // Openraft updates the server metrics, which wake this loop, just before the full metrics
-        // that the view is built from. If we ran in between, look again shortly.
-        let is_stale = view.leader != server_metrics.borrow_watched().current_leader;
-        progress.update(&mut view, &raft_node.log, &context.times);
-        context.view.send_replace(view);
 
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
         let fatal = match metrics.running_state {

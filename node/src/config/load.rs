@@ -28,7 +28,12 @@ impl Config {
             let advice = unreadable_file_advice(file);
             ExitError::new(Exit::Config, format!("the configuration {error}; {advice}"))
         })?;
-        Self::parse(&text, file).map_err(|errors| ExitError::new(Exit::Config, errors))
+        let config =
+            Self::parse(&text, file).map_err(|errors| ExitError::new(Exit::Config, errors))?;
+        Ok(Self {
+            file: file.is_file().then(|| file.to_owned()),
+            ..config
+        })
     }
 
     /// Validates `text`, the content of `file`. Relative paths are resolved against that file's

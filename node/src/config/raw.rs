@@ -105,6 +105,7 @@ impl RawConfig {
             keystore::check(self.keystore, &data_dir, self.times.device_timeout, checker);
 
         let config = Config {
+            file: None,
             name: self.name,
             baker: self.baker,
             data_dir,

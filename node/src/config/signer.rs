@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use tezos::PublicKey;
 
-use super::address;
 use super::checker::{Checker, number};
+use super::{address, times};
 
 /// The HTTP API for bakers.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
@@ -45,7 +45,7 @@ pub struct TlsFiles {
 }
 
 /// Who may use plain HTTP. Programs on this machine always may.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PlainHttp {
     /// Only programs on this machine. The default.
@@ -57,7 +57,7 @@ pub enum PlainHttp {
 }
 
 /// Limits on the resources that clients can use.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
     /// The maximum size of a request body. Default 128 KiB; octez operations have at most 32 KiB,
@@ -70,9 +70,11 @@ pub struct Limits {
     pub header_bytes_max: usize,
     /// How long a client can take to send the headers. Default 5 s.
     #[serde(rename = "header_ms", deserialize_with = "milliseconds")]
+    #[serde(serialize_with = "times::milliseconds::serialize")]
     pub header_time: Duration,
     /// How long a client can take to send the body. Default 5 s.
     #[serde(rename = "body_ms", deserialize_with = "milliseconds")]
+    #[serde(serialize_with = "times::milliseconds::serialize")]
     pub body_time: Duration,
     /// The maximum number of connections, of which one address can use 75%. Default 256.
     #[serde(deserialize_with = "number::<1, 65_536, _, _>")]

@@ -9,6 +9,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use raft_store::data_dir::layout;
 use raft_store::replica::system_clock;
 use rules::NodeId;
 use rules::member::Fingerprint;
@@ -20,9 +21,6 @@ use super::{Observer, load, microseconds, milliseconds, store};
 use crate::cluster::View;
 use crate::input::parse_untrusted_json;
 use crate::peers::invitation::Invitation;
-
-/// Stores the drill history, together with the fingerprint of the node that it belongs to.
-const DRILL_FILE: &str = "drill.json";
 
 /// How long a client is remembered after its last health check.
 const CLIENT_EXPIRY: Duration = Duration::from_secs(60);
@@ -59,7 +57,7 @@ struct HealthChecks {
 impl DiagnosticsState {
     pub(super) fn load(dir: &Path, own: Fingerprint) -> Self {
         // A node that was reinitialized in the same directory hasn't passed a drill yet.
-        let drill = match load::<(Fingerprint, DrillHistory)>(&dir.join(DRILL_FILE)) {
+        let drill = match load::<(Fingerprint, DrillHistory)>(&dir.join(layout::DRILL)) {
             Some((node, drill)) if node == own => drill,
             Some(_) | None => DrillHistory::default(),
         };
@@ -126,7 +124,7 @@ impl Observer {
             failed,
         };
 
-        let path = self.config.data_dir.join(DRILL_FILE);
+        let path = self.config.data_dir.join(layout::DRILL);
         store(&path, &(self.cluster.data_dir().fingerprint(), drill))?;
         self.diagnostics.lock().drill = drill;
         Ok(())
@@ -212,6 +210,8 @@ impl Observer {
             .take(KEYS_MAX)
             .map(|(key, record)| (key, record.splits.newest))
             .collect();
+        let fingerprints = self.config.fingerprints();
+        let is_voting_only = self.keyring.is_voting_only();
         let old_node_names = self.old_node_names();
         let is_low_on_space = self.cluster.capabilities().is_low_on_space;
 
@@ -227,7 +227,9 @@ impl Observer {
             name: self.config.name.clone(),
             health_checks: state.health_check_counts(),
             host_names: state.host_names(),
-            settings: self.config.common_settings(),
+            settings: fingerprints.strict,
+            advisory_settings: fingerprints.advisory,
+            is_voting_only: Some(is_voting_only),
             is_scraped: state
                 .scraped_at
                 .is_some_and(|at| at.elapsed() < SCRAPE_EXPIRY),

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::data_dir::DataDirError;
+use raft_store::runtime;
 use rules::NodeId;
 use status::Fault;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Observer;
+use crate::config::Config;
 use crate::exit::ExitError;
 use crate::keys::threshold_keys::ThresholdKeys;
 
@@ -22,6 +24,9 @@ const MINUTES_PER_DAY: u32 = 24 * MINUTES_PER_HOUR;
 
 /// How soon a failed check is repeated, so that the problem clears by itself after a repair.
 const RECHECK_MINUTES: u32 = 10;
+
+/// How long a check can take before that is a fault in itself.
+const TIMEOUT_MINUTES: u32 = 10;
 
 /// A check must fail this many times in a row, because it can catch a file in the middle of an
 /// update. The pauses add up to more than the time that an idle node takes to rewrite its guard.
@@ -50,17 +55,40 @@ impl Observer {
 
     /// Checks the files and publishes the result. Returns whether they are intact.
     pub(crate) async fn check_files(self: &Arc<Self>) -> bool {
-        // The thread keeps the lock and publishes its result even if our caller gives up.
+        // The task keeps the lock and publishes its result even if our caller gives up.
         let running = Arc::clone(&self.file_check_lock).lock_owned().await;
         let observer = Arc::clone(self);
-        let check = spawn_blocking(move || {
+        let check = runtime::spawn(async move {
             let _running = running;
-            let fault = observer.find_persistent_fault();
+            let fault = observer.find_fault_in_background().await;
             let is_intact = fault.is_none();
             observer.publish(fault);
             is_intact
         });
         check.await.unwrap_or(false)
+    }
+
+    /// Waits for as long as the check takes, because a thread that hangs in a read can't be stopped.
+    async fn find_fault_in_background(self: &Arc<Self>) -> Option<Fault> {
+        let unfinished = Fault::UnreadableFiles {
+            error: "reading the node's files has not finished, so a disk or mount may be hanging"
+                .to_owned(),
+        };
+        let limit = self.config.times.minute().saturating_mul(TIMEOUT_MINUTES);
+        let observer = Arc::clone(self);
+        let mut check = spawn_blocking(move || observer.find_persistent_fault());
+
+        let result = match timeout(limit, &mut check).await {
+            Ok(result) => result,
+            Err(_elapsed) => {
+                // A hanging check doesn't disprove known damage.
+                if !self.faults.contains(COMPONENT) {
+                    self.publish(Some(unfinished.clone()));
+                }
+                check.await
+            }
+        };
+        result.unwrap_or(Some(unfinished))
     }
 
     fn publish(&self, fault: Option<Fault>) {
@@ -84,7 +112,12 @@ impl Observer {
 
     fn find_fault(&self) -> Option<Fault> {
         let error = match self.cluster.data_dir().inspect_disk() {
-            Ok(()) => self.verify_key_files().err()?.message,
+            Ok(()) => {
+                self.verify_key_files()
+                    .and_then(|()| self.verify_config())
+                    .err()?
+                    .message
+            }
             // This could be as harmless as a wrong file mode, but doesn't disprove known damage.
             Err(DataDirError::Io(error)) if !self.cluster.capabilities().is_damaged => {
                 error.to_string()
@@ -101,6 +134,20 @@ impl Observer {
             }
         };
         Some(Fault::UnreadableFiles { error })
+    }
+
+    fn verify_config(&self) -> Result<(), ExitError> {
+        let Some(file) = &self.config.file else {
+            return Ok(());
+        };
+
+        // The details can quote the file, and the status page is open to anyone who can reach it.
+        Config::load(file).map(drop).map_err(|_details| {
+            ExitError::failed(format!(
+                "{} is invalid, or the node cannot read it; `quorate config check` shows why",
+                file.display()
+            ))
+        })
     }
 
     fn verify_key_files(&self) -> Result<(), ExitError> {

@@ -64,7 +64,7 @@ impl Sources<'_> {
 
         KeyFacts {
             hash,
-            enabled: key.enabled,
+            enabled: !key.is_stopped(),
             policy: key.policy.clone(),
             generation: key.generation,
             enrollment_age_s: self.age_s(key.chains_at_s),

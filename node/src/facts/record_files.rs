@@ -1,33 +1,27 @@
-//! Stores why keys were disabled, so that a restart neither clears an alarm nor forgets the level
-//! at which another signer was seen.
+//! Stores why keys and nodes have stopped, so that a restart clears no alarm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rules::ClusterId;
+use raft_store::data_dir::layout;
 use rules::change::StopRecords;
+use rules::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
-use super::{load, store};
+use super::files::{Checksummed, Format, load, store};
 use crate::hello::ChainMonitorRecords;
-
-/// The proofs behind the current alarms.
-const FINDINGS_FILE: &str = "other-signers.json";
-
-/// Versions up to 0.8.0 ignore this file.
-const STOPS_FILE: &str = "stops.json";
-
-const STOPS_FORMAT: u16 = 1;
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
 struct StoredStops {
-    format: u16,
+    format: Format<1>,
     /// The data directory can outlive its cluster, and generations start over in the next one.
     cluster: String,
     keys: StopRecords,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    contradicting_nodes: BTreeSet<NodeId>,
 }
 
 /// The files, with the contents that were last loaded or saved.
@@ -36,32 +30,38 @@ pub(crate) struct RecordFiles {
     dir: PathBuf,
     findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     stops: Option<StoredStops>,
+    /// Whether this process has written the stops. It does so at least once, because an earlier
+    /// version may have left them without a checksum.
+    has_saved_stops: bool,
 }
 
 impl RecordFiles {
     pub(super) fn load(dir: &Path) -> Self {
-        let stops = load::<StoredStops>(&dir.join(STOPS_FILE));
+        let findings: BTreeMap<_, _> = load(&dir.join(layout::FINDINGS)).unwrap_or_default();
         Self {
             dir: dir.to_owned(),
-            findings: load(&dir.join(FINDINGS_FILE)).unwrap_or_default(),
-            stops: stops.filter(|stops| stops.format == STOPS_FORMAT),
+            findings: findings
+                .into_iter()
+                .map(|(key, Checksummed(proof))| (key, proof))
+                .collect(),
+            stops: load(&dir.join(layout::STOPS)).map(|Checksummed(stops)| stops),
+            has_saved_stops: false,
         }
     }
 
     /// Returns the stored records, unless they are left over from another cluster.
     pub(super) fn records_of(&self, cluster: ClusterId) -> ChainMonitorRecords {
-        let stops = match &self.stops {
-            Some(stops) if stops.cluster != cluster.to_string() => {
-                return ChainMonitorRecords::default();
+        let mut records = ChainMonitorRecords::default();
+        if let Some(stops) = &self.stops {
+            if stops.cluster != cluster.to_string() {
+                return records;
             }
-            Some(stops) => stops.keys.clone(),
-            None => StopRecords::new(),
-        };
-        ChainMonitorRecords {
-            findings: self.findings.clone(),
-            stops,
-            ..ChainMonitorRecords::default()
+            records.stops = stops.keys.clone();
+            records.contradicting_nodes = stops.contradicting_nodes.clone();
         }
+
+        records.findings = self.findings.clone();
+        records
     }
 
     /// Writes whatever has changed. After a failure, the next call tries again.
@@ -72,22 +72,29 @@ impl RecordFiles {
     ) -> io::Result<()> {
         // The findings go first, so that another cluster's are gone before this one is named.
         if records.findings != self.findings {
-            store(&self.dir.join(FINDINGS_FILE), &records.findings)?;
+            let findings: BTreeMap<_, _> = records
+                .findings
+                .iter()
+                .map(|(key, proof)| (key, Checksummed(proof)))
+                .collect();
+            store(&self.dir.join(layout::FINDINGS), &findings)?;
             self.findings = records.findings;
         }
 
         let stops = StoredStops {
-            format: STOPS_FORMAT,
+            format: Format,
             cluster: cluster.to_string(),
             keys: records.stops,
+            contradicting_nodes: records.contradicting_nodes,
         };
         let has_changed = match &self.stops {
-            Some(stored) => *stored != stops,
-            None => !stops.keys.is_empty(),
+            Some(stored) => *stored != stops || !self.has_saved_stops,
+            None => !stops.keys.is_empty() || !stops.contradicting_nodes.is_empty(),
         };
         if has_changed {
-            store(&self.dir.join(STOPS_FILE), &stops)?;
+            store(&self.dir.join(layout::STOPS), &Checksummed(&stops))?;
             self.stops = Some(stops);
+            self.has_saved_stops = true;
         }
         Ok(())
     }
@@ -99,23 +106,40 @@ mod tests {
 
     use raft_store::{codec, disk};
     use rules::change::{Sighting, StopRecord};
-    use rules::command::OperatorCommand;
-    use tezos::{ChainId, Kind, Level, LevelRound, Round};
+    use rules::command::{Edit, OperatorCommand};
+    use rules::state::{Chains, EnrolledKey};
+    use serde_json::Value;
+    use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, Round};
 
     use super::*;
+    use crate::input::parse_untrusted_json;
 
     const CLUSTER: ClusterId = ClusterId([7; 16]);
     const FORMAT_1: &str = include_str!("stops-format-1.json");
+    const CHECKSUMMED: &str = include_str!("stops-format-1-checksummed.json");
 
     fn records() -> ChainMonitorRecords {
-        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
+        let public_key: PublicKey = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
+            .parse()
+            .unwrap();
+        let key = public_key.hash();
+        let policy = Edit::default().into_new_policy(Chains::Listed(BTreeMap::new()));
+        let enrolled = EnrolledKey {
+            enabled: true,
+            generation: 1,
+            ..EnrolledKey::new(public_key, policy, 0)
+        };
         let sighting = Sighting {
             position: LevelRound::new(Level::new(100).unwrap(), Round::ZERO),
             kind: Kind::Preattestation,
         };
 
         let mut record = StopRecord::default();
-        record.note_command(&OperatorCommand::Disable { key, generation: 1 }, true);
+        record.note_command(
+            &enrolled,
+            &OperatorCommand::Disable { key, generation: 1 },
+            true,
+        );
         record.note_other_signer(4, ChainId::MAINNET, sighting);
         ChainMonitorRecords {
             stops: [(key, record)].into(),
@@ -126,7 +150,7 @@ mod tests {
     #[test]
     fn format_1_is_read_but_only_by_its_own_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        disk::write_atomically(&dir.path().join(STOPS_FILE), &[FORMAT_1.as_bytes()]).unwrap();
+        disk::write_atomically(&dir.path().join(layout::STOPS), &[FORMAT_1.as_bytes()]).unwrap();
 
         let files = RecordFiles::load(dir.path());
         assert_eq!(files.records_of(CLUSTER).stops, records().stops);
@@ -151,7 +175,31 @@ mod tests {
 
         fs::create_dir_all(&data_dir).unwrap();
         files.save(CLUSTER, records()).unwrap();
-        let saved = fs::read_to_string(data_dir.join(STOPS_FILE)).unwrap();
-        assert_eq!(saved, FORMAT_1.trim_end());
+        let saved = fs::read_to_string(data_dir.join(layout::STOPS)).unwrap();
+        assert_eq!(
+            saved.parse::<Value>().unwrap(),
+            CHECKSUMMED.parse::<Value>().unwrap()
+        );
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_a_record() {
+        let load_from = |bytes: &[u8]| match parse_untrusted_json::<Checksummed<StoredStops>>(bytes)
+        {
+            Ok(Checksummed(stops)) => stops.keys,
+            Err(_) => StopRecords::new(),
+        };
+        let intact = records().stops;
+        assert_eq!(load_from(CHECKSUMMED.as_bytes()), intact);
+
+        for bit in 0..CHECKSUMMED.len() * 8 {
+            let mut damaged = CHECKSUMMED.as_bytes().to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            let loaded = load_from(&damaged);
+            assert!(
+                loaded.is_empty() || loaded == intact,
+                "bit {bit}: {loaded:?}"
+            );
+        }
     }
 }

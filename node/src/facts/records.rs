@@ -6,10 +6,13 @@ use std::io;
 use raft_store::runtime::lock_blocking;
 use rules::NodeId;
 use rules::change::StopRecords;
+use rules::command::OperatorCommand;
+use rules::state::EnrolledKey;
 use tezos::PublicKeyHash;
 
 use super::Observer;
-use crate::cluster::View;
+use crate::cluster::{StateCheck, View};
+use crate::exit::{Cause, ExitError};
 use crate::hello::{ChainMonitorRecords, ChainMonitorReport, rotating_batch};
 
 impl Observer {
@@ -61,6 +64,7 @@ impl Observer {
                 findings: batch(&all.findings, round),
                 tallies: batch(&all.tallies, round),
                 stops: batch(&all.stops, round),
+                contradicting_nodes: all.contradicting_nodes,
             },
             ..self.report_of(view, own_id).unwrap_or_default()
         };
@@ -80,6 +84,42 @@ impl Observer {
             });
         }
         self.chain_monitor.stop_records(keys)
+    }
+
+    /// Updates a key's stop record for an operator's command that has been applied.
+    pub(crate) async fn note_command(
+        &self,
+        before: &EnrolledKey,
+        command: &OperatorCommand,
+        is_from_keys_file: bool,
+    ) {
+        // The result depends on the earlier reason. A review gathers that, but a stop has none.
+        if before.is_stopped() && !command.needs_review() {
+            self.gather_stop_records(&command.affected_keys()).await;
+        }
+        self.chain_monitor
+            .note_command(before, command, is_from_keys_file);
+
+        // The command has taken effect either way. A failed save is logged when it's retried.
+        self.save_records().ok();
+    }
+
+    /// Tells the peers if this node is exiting because their history contradicts its own. They
+    /// can't notice what they have forgotten, and would otherwise see only an unreachable node.
+    pub(crate) async fn report_if_history_lost(&self, error: &ExitError) {
+        let view = self.cluster.view().borrow().clone();
+        // If the peers have reused a term, only their state shows the contradiction.
+        let has_diverged = matches!(view.state_check, StateCheck::Diverged { .. });
+        if error.cause != Cause::HistoryLost && !has_diverged {
+            return;
+        }
+
+        self.chain_monitor.merge(ChainMonitorRecords {
+            contradicting_nodes: view.own_id.into_iter().collect(),
+            ..ChainMonitorRecords::default()
+        });
+        self.exchange_monitor_records(&view, 0);
+        self.cluster.send_final_hellos().await;
     }
 
     /// Writes any changes to the findings and [stop records](rules::change::StopRecord) to disk.

@@ -5,19 +5,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use raft_store::data_dir::layout;
 use rules::NodeId;
 use rules::member::Fingerprint;
 use rules::names::NodeName;
 use serde::{Deserialize, Serialize};
 
+use super::files::Format;
 use super::{Observer, load, store};
 use crate::cluster::{Capabilities, View};
-
-const NAMES_FILE: &str = "names.json";
-
-/// Versions up to 0.8.0 ignore this file.
-const ROLES_FILE: &str = "roles.json";
-const ROLES_FORMAT: u16 = 1;
+use crate::peers::peer_table::PeerState;
 
 pub type NodeNames = BTreeMap<Fingerprint, NodeName>;
 
@@ -30,37 +27,34 @@ pub(super) struct RememberedNodes {
 
 #[derive(Deserialize, Serialize)]
 struct StoredRoles {
-    format: u16,
+    format: Format<1>,
     voting_only: BTreeMap<Fingerprint, bool>,
 }
 
 /// Reads the names that a node has saved in its data directory.
 pub fn load_names(data_dir: &Path) -> NodeNames {
-    load(&data_dir.join(NAMES_FILE)).unwrap_or_default()
+    load(&data_dir.join(layout::NAMES)).unwrap_or_default()
 }
 
 impl RememberedNodes {
     pub(super) fn load(data_dir: &Path) -> Self {
-        let voting_only = match load::<StoredRoles>(&data_dir.join(ROLES_FILE)) {
-            Some(stored) if stored.format == ROLES_FORMAT => stored.voting_only,
-            Some(_) | None => BTreeMap::new(),
-        };
+        let roles = load::<StoredRoles>(&data_dir.join(layout::ROLES));
         Self {
             names: load_names(data_dir),
-            voting_only,
+            voting_only: roles.map(|roles| roles.voting_only).unwrap_or_default(),
         }
     }
 
     fn save_changes(&self, previous: &Self, data_dir: &Path) -> io::Result<()> {
         if self.voting_only != previous.voting_only {
             let roles = StoredRoles {
-                format: ROLES_FORMAT,
+                format: Format,
                 voting_only: self.voting_only.clone(),
             };
-            store(&data_dir.join(ROLES_FILE), &roles)?;
+            store(&data_dir.join(layout::ROLES), &roles)?;
         }
         if self.names != previous.names {
-            store(&data_dir.join(NAMES_FILE), &self.names)?;
+            store(&data_dir.join(layout::NAMES), &self.names)?;
         }
         Ok(())
     }
@@ -79,7 +73,7 @@ impl Observer {
         names
     }
 
-    /// Saves what the members have reported. A recovery passes the names from its backups in
+    /// Notes what the members have reported. A recovery passes the names from its backups in
     /// `old_names`, and the other nodes learn them from this one.
     pub(crate) fn remember_nodes(&self, view: &View, mut old_names: NodeNames) {
         // The member list is empty during startup, which must not erase the files.
@@ -87,7 +81,6 @@ impl Observer {
             return;
         }
 
-        let previous = self.remembered.lock().clone();
         let mut current = RememberedNodes::default();
         for (id, member) in &view.members {
             let diagnostics = self.diagnostics_of(view, *id).unwrap_or_default();
@@ -107,10 +100,15 @@ impl Observer {
                 .extend(old_names.remove_entry(&old.fingerprint));
         }
 
-        *self.remembered.lock() = current.clone();
-        if let Err(error) = current.save_changes(&previous, &self.config.data_dir) {
-            tracing::warn!(%error, "cannot save the names and roles of the nodes");
-        }
+        *self.remembered.lock() = current;
+    }
+
+    /// Writes whatever differs from `saved`, and updates that unless the write fails.
+    pub(super) fn save_nodes(&self, saved: &mut RememberedNodes) -> io::Result<()> {
+        let current = self.remembered.lock().clone();
+        current.save_changes(saved, &self.config.data_dir)?;
+        *saved = current;
+        Ok(())
     }
 
     /// Returns `None` if the node has never told us.
@@ -124,21 +122,24 @@ impl Observer {
             return Some(self.keyring.is_voting_only());
         }
 
-        let remembered = self
-            .remembered
-            .lock()
-            .voting_only
-            .get(&fingerprint)
-            .copied();
-        match view.peers.get(&id).and_then(Capabilities::from_peer) {
-            // A node that is starting hasn't looked at its keystores yet.
-            Some(peer) if !peer.is_voting_only && peer.can_sign.is_empty() => {
-                remembered.or(Some(false))
-            }
-            Some(peer) => Some(peer.is_voting_only),
-            None => remembered,
-        }
+        let reported = view.peers.get(&id).and_then(reported_as_voting_only);
+        reported.or_else(|| {
+            self.remembered
+                .lock()
+                .voting_only
+                .get(&fingerprint)
+                .copied()
+        })
     }
+}
+
+fn reported_as_voting_only(peer: &PeerState) -> Option<bool> {
+    let capabilities = Capabilities::from_peer(peer)?;
+    // Empty capabilities prove nothing, because a node that is starting sends those too.
+    if capabilities.is_voting_only || !capabilities.can_sign.is_empty() {
+        return Some(capabilities.is_voting_only);
+    }
+    peer.extensions.diagnostics.as_ref()?.is_voting_only
 }
 
 #[cfg(test)]
@@ -160,7 +161,7 @@ mod tests {
             .save_changes(&RememberedNodes::default(), dir.path())
             .unwrap();
 
-        let saved = fs::read_to_string(dir.path().join(ROLES_FILE)).unwrap();
+        let saved = fs::read_to_string(dir.path().join(layout::ROLES)).unwrap();
         assert_eq!(saved, FORMAT_1.trim_end());
         assert_eq!(
             RememberedNodes::load(dir.path()).voting_only,

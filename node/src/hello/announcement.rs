@@ -191,7 +191,7 @@ impl Claim {
         Some(Self {
             key: hash,
             chain,
-            enabled: key.enabled,
+            enabled: !key.is_stopped(),
             first_level,
             highest_level: chain.and_then(|chain| Some(key.highest_watermark(chain)?.level)),
             is_new: !has_signed,

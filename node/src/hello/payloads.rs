@@ -1,11 +1,11 @@
 //! The payloads that the leadership policy, the chain monitor and the detection of competing
 //! clusters send in hellos.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rules::NodeId;
-use rules::change::{Stop, StopRecords};
+use rules::change::StopRecords;
 use rules::member::{Fingerprint, Member};
 use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,10 @@ pub(crate) struct ChainMonitorRecords {
     /// Why each key was disabled. Versions up to 0.8.0 ignore this.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) stops: StopRecords,
+    /// The nodes that have shut down because the cluster's history contradicts their own. Versions
+    /// up to 0.9.0 ignore this.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) contradicting_nodes: BTreeSet<NodeId>,
 }
 
 impl ChainMonitorRecords {
@@ -57,17 +61,18 @@ impl ChainMonitorRecords {
             .map_or(0, |tally| tally.denunciations)
     }
 
-    /// Returns the proof that caused a key to be disabled. It expires when the operator enables
-    /// the key or disables it again.
+    /// Returns the proof of another signer that the operator has yet to resolve, by enabling the
+    /// stopped key or by disabling it again.
     pub(crate) fn other_signer_proof(
         &self,
         hash: PublicKeyHash,
         key: &EnrolledKey,
     ) -> Option<&OtherSignerProof> {
-        let stop = self.stops.get(&hash)?.stop(key)?;
-        self.findings
-            .get(&hash)
-            .filter(|_| stop == Stop::OtherSigner)
+        let proof = self.findings.get(&hash)?;
+        // The record can be a moment behind the key.
+        let mut record = self.stops.get(&hash)?.clone();
+        record.note_if_enabled(key);
+        record.has_alarm().then_some(proof)
     }
 }
 

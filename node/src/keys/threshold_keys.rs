@@ -20,6 +20,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raft_store::data_dir::layout;
 use raft_store::disk;
 use rules::state::State;
 use serde::{Deserialize, Serialize};
@@ -30,9 +31,6 @@ use crate::config::Config;
 use crate::exit::{Exit, ExitError};
 use crate::input;
 
-/// The file's name within the data directory.
-pub const FILE: &str = "shared-keys.json";
-const LOCK_FILE: &str = "shared-keys.lock";
 const FORMAT: u32 = 1;
 
 /// The trust state of every threshold key that this node knows about.
@@ -53,7 +51,7 @@ impl ThresholdKeys {
     /// Like [`Self::load`], for a stopped node whose configuration is unknown. Assumes the default
     /// keystore directories.
     pub fn load_from_data_dir(data_dir: &Path) -> Result<Self, ExitError> {
-        let shares = ["keys", "sealed"]
+        let shares = [layout::KEY_FILES, layout::SEALED_FILES]
             .into_iter()
             .flat_map(|dir| share_file::read_all(&data_dir.join(dir)))
             .flatten();
@@ -64,7 +62,7 @@ impl ThresholdKeys {
         data_dir: &Path,
         shares: impl Iterator<Item = (PathBuf, ShareFile)>,
     ) -> Result<Self, ExitError> {
-        let mut records = read(&data_dir.join(FILE))?;
+        let mut records = read(&data_dir.join(layout::THRESHOLD_KEYS))?;
         // A share on disk proves that its split exists, even if the file doesn't record it yet.
         // `add` keeps only the newest split, so an old share can't roll the record back.
         for (_, share) in shares {
@@ -77,7 +75,7 @@ impl ThresholdKeys {
     /// Applies `change` to the file, and returns the new state.
     pub fn update(config: &Config, change: impl FnOnce(&mut Self)) -> Result<Self, ExitError> {
         // Both the node and commands update the file, so lock it from the read until the write.
-        let lock_path = config.data_dir.join(LOCK_FILE);
+        let lock_path = config.data_dir.join(layout::THRESHOLD_KEYS_LOCK);
         let _lock = lock(&lock_path)
             .map_err(|error| ExitError::io(disk::with_path_context(&lock_path, error)))?;
 
@@ -89,8 +87,11 @@ impl ThresholdKeys {
             keys: records.by_key.clone(),
         };
         let bytes = serde_json::to_vec_pretty(&json).map_err(ExitError::io)?;
-        disk::write_atomically(&config.data_dir.join(FILE), &[&bytes, b"\n"])
-            .map_err(ExitError::io)?;
+        disk::write_atomically(
+            &config.data_dir.join(layout::THRESHOLD_KEYS),
+            &[&bytes, b"\n"],
+        )
+        .map_err(ExitError::io)?;
         Ok(records)
     }
 

@@ -26,7 +26,9 @@ impl OctezNode {
             Ok(_) => Head::Current(header.level),
             Err(_) => Head::Unconfirmed(header.level),
         };
-        let search = self.find_attestations(header.level, keys, &mut view).await;
+        let search = self
+            .find_attestations(header.level, RECENT_LEVELS, keys, &mut view)
+            .await;
         (view, age.and(search))
     }
 
@@ -57,19 +59,21 @@ impl OctezNode {
 
         // The newest go first, because octez-node may have pruned the oldest blocks.
         for (last_block, keys) in keys_by_last_block.into_iter().rev() {
-            self.find_attestations(last_block, &keys, view).await?;
+            self.find_attestations(last_block, RECENT_LEVELS, &keys, view)
+                .await?;
         }
         Ok(())
     }
 
     /// Searches backward from `last_block`, for the keys that `view` has no attestation for yet.
-    async fn find_attestations(
+    pub(super) async fn find_attestations(
         &self,
         last_block: Level,
+        block_count: u32,
         keys: &[PublicKeyHash],
         view: &mut ChainView,
     ) -> Result<(), OctezError> {
-        for block in (0..RECENT_LEVELS).filter_map(|back| last_block.get().checked_sub(back)) {
+        for block in (0..block_count).filter_map(|back| last_block.get().checked_sub(back)) {
             if keys.iter().all(|key| view.attested.contains_key(key)) {
                 break;
             }

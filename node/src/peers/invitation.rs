@@ -18,7 +18,7 @@ use status::OpenInvitation;
 use tezos::PublicKeyHash;
 
 pub use self::code::{CodeError, InvitationCode};
-use crate::config::HeartbeatUrl;
+use crate::config::EqualSettings;
 use crate::octez_node::OctezNode;
 
 /// An invitation that replaces no nodes adds two, which keeps the number of voters odd.
@@ -61,7 +61,7 @@ impl Invitation {
     pub fn key_recipients(&self) -> Vec<Fingerprint> {
         self.guests
             .iter()
-            .filter(|node| !node.is_voting_only)
+            .filter(|node| !node.is_keyless())
             .map(|node| node.member.fingerprint)
             .collect()
     }
@@ -115,9 +115,18 @@ pub struct JoiningNode {
     /// Whether it has no keystore, and so must not be offered any key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_voting_only: bool,
+    /// Whether it has a keystore, but may be replacing a voting-only node. The inviting node sets
+    /// this, and then sends it no keys, because they could never be taken back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_role_unknown: bool,
 }
 
 impl JoiningNode {
+    /// Returns whether the invitation sends this node no keys.
+    pub const fn is_keyless(&self) -> bool {
+        self.is_voting_only || self.is_role_unknown
+    }
+
     /// Returns "NAME at ADDRESS", for use in messages.
     pub fn describe(&self) -> String {
         format!(
@@ -169,20 +178,15 @@ pub struct JoinResponse {
     /// Whether `octez_node` was withheld because it may contain a secret.
     #[serde(default)]
     pub has_secret_octez_node: bool,
-    /// The `[times]` settings to adopt.
-    #[serde(default)]
-    pub times: BTreeMap<String, u64>,
-    /// The `heartbeat_url` setting to adopt.
-    pub heartbeat_url: Option<HeartbeatUrl>,
+    /// The other settings to adopt.
+    #[serde(flatten)]
+    pub inherited: EqualSettings,
     /// Whether a test ping would resolve an alert.
     #[serde(default)]
     pub has_outage: bool,
-    /// Fingerprints of the [settings](crate::config::Config::common_settings) that must match on
-    /// every node.
+    /// The [fingerprints](crate::config::Fingerprints) of the inviting node's settings.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
-    /// The `baker` setting to adopt.
-    pub baker: Option<PublicKeyHash>,
     /// Whether the inviting node keeps its keys in an HSM.
     pub has_hsm: bool,
     /// Whether the inviting node holds shares of threshold keys, which it never sends.

@@ -137,7 +137,7 @@ fn collect_capabilities(
         // usable. The empty list means that there are no splits from peers to add.
         keyring.sync_trust_state(replica, &[]);
         let state = replica.state();
-        for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
+        for (hash, key) in state.keys.iter().filter(|(_, key)| !key.is_stopped()) {
             let held = keyring.usable_held_shares(hash, &key.policy);
             let can_sign = match &held {
                 // A share of a threshold key is only useful if enough peers hold the others.

@@ -6,6 +6,9 @@
 //!
 //! **Invariant:** the head can cause a refusal, but never authorizes a signature. While the head is
 //! unknown, the node signs as if no octez-node were configured.
+//!
+//! The chain has reached even an outdated head, so the lower bound uses any head from the right
+//! chain. In particular, it ignores the local clock, which a snapshot can have rolled back too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +37,15 @@ const LEVELS_BELOW_HEAD_MAX: u32 = 2;
 
 /// The last known head of the chain. Clones share the same value, which is initially unknown.
 #[derive(Clone, Debug, Default)]
-pub struct ChainHead(watch::Sender<Option<(ChainId, Level)>>);
+pub struct ChainHead(watch::Sender<Option<ReportedHead>>);
+
+#[derive(Clone, Copy, Debug)]
+struct ReportedHead {
+    chain: ChainId,
+    level: Level,
+    /// Whether octez-node is synced, and the local clock agrees with the head's timestamp.
+    is_current: bool,
+}
 
 impl ChainHead {
     /// Polls `node` for the head until the future is dropped.
@@ -48,17 +59,18 @@ impl ChainHead {
 
         let mut interval = times.witness_interval;
         loop {
-            let result = node.head().await;
-            faults.set_setting_error("octez_node", result.as_ref().err().map(ToString::to_string));
+            let (level, result) = node.reported_level().await;
+            let previous_level = self.level();
+            self.0.send_replace(level.map(|level| ReportedHead {
+                chain: node.chain(),
+                level,
+                is_current: result.is_ok(),
+            }));
+            faults.set_setting_error("octez_node", result.err().map(|error| error.to_string()));
+            gauge.set(self.level().map_or(0, |level| level.get().into()));
 
-            let head = result.ok();
-            gauge.set(head.map_or(0, |(_, level)| level.get().into()));
-            let previous_head = self.0.send_replace(head);
-
-            let levels_passed = match (previous_head, head) {
-                (Some((_, previous)), Some((_, current))) => {
-                    current.get().saturating_sub(previous.get())
-                }
+            let levels_passed = match (previous_level, self.level()) {
+                (Some(previous), Some(current)) => current.get().saturating_sub(previous.get()),
                 _ => 0,
             };
             interval = next_poll_interval(interval, levels_passed, &times);
@@ -68,7 +80,8 @@ impl ChainHead {
 
     /// Returns the head's level, if the last poll found octez-node synced and on the right chain.
     pub(crate) fn level(&self) -> Option<Level> {
-        self.0.borrow().map(|(_, level)| level)
+        let head = (*self.0.borrow())?;
+        head.is_current.then_some(head.level)
     }
 
     /// Turns a decision to sign into a refusal if the message is too far above or below the head.
@@ -90,13 +103,17 @@ impl ChainHead {
         message: &ConsensusMessage,
         key: Option<&EnrolledKey>,
     ) -> Option<Refusal> {
-        let (chain, head) = (*self.0.borrow())?;
+        let ReportedHead {
+            chain,
+            level: head,
+            is_current,
+        } = (*self.0.borrow())?;
         if message.chain() != chain {
             return None;
         }
 
         let requested = message.level_round();
-        if is_too_high(message, key, head) {
+        if is_current && is_too_high(message, key, head) {
             return Some(Refusal::AboveHead { requested, head });
         }
         if is_too_low(message, key?, head) {

@@ -13,8 +13,7 @@ use rules::member::Fingerprint;
 use super::directory::{self, Directory};
 use super::files::Files;
 use super::layout::{
-    BOOT, CONVERTING, CREATING, DATABASE, GUARD, IDENTITY, LAST_SIGNED, LEGACY_GUARD, PEERS,
-    RESERVE, SNAPSHOT,
+    self, ARCHIVE_PREFIX, BOOT, CREATING, DATABASE, GUARD, IDENTITY, Lifetime, PEERS,
 };
 use super::{DataDir, DataDirError};
 use crate::audit::Auditor;
@@ -22,22 +21,6 @@ use crate::hello::{Boot, PeerRecord};
 use crate::identity::{ClusterState, Identity, NodeKey};
 use crate::rollback_guard::RollbackGuard;
 use crate::{disk, rocks};
-
-/// The files that make up a node. The identity comes first because nothing opens a directory
-/// without one, so an interrupted removal can't leave a partial node that still starts.
-const NODE_FILES: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
-
-/// Other files that a node can leave behind, and that its successor must not inherit.
-const AUXILIARY_FILES: [&str; 5] = [
-    CREATING,
-    CONVERTING,
-    LAST_SIGNED,
-    LEGACY_GUARD,
-    "db.checked",
-];
-
-/// Followed by a number, this names a directory that holds the files of a replaced node.
-const ARCHIVE_PREFIX: &str = "old-node-";
 
 impl DataDir {
     /// Durably creates a node with a new key and an empty database, and returns its fingerprint.
@@ -92,7 +75,7 @@ impl DataDir {
 
         for entry in fs::read_dir(path)?.flatten() {
             let name = entry.file_name();
-            if name == RESERVE || name.to_string_lossy().starts_with(ARCHIVE_PREFIX) {
+            if name.to_string_lossy().starts_with(ARCHIVE_PREFIX) {
                 disk::remove(&entry.path())?;
             }
         }
@@ -154,12 +137,7 @@ impl DataDir {
 
 /// Moves a node's files into a new subdirectory, and returns its path unless there were no files.
 fn archive_node(path: &Path) -> io::Result<Option<PathBuf>> {
-    // Include the temporary files that an interrupted atomic write can leave behind.
-    let files: Vec<PathBuf> = NODE_FILES
-        .iter()
-        .chain(&AUXILIARY_FILES)
-        .map(|name| path.join(name))
-        .flat_map(|file| [disk::staging_path(&file), file])
+    let files: Vec<PathBuf> = layout::paths(path, Lifetime::Node)
         .filter(|file| file.symlink_metadata().is_ok())
         .collect();
     if files.is_empty() {
@@ -202,9 +180,7 @@ fn ensure_empty(path: &Path) -> Result<(), DataDirError> {
         Err(error) => return Err(error),
     }
 
-    for name in NODE_FILES {
-        let file = path.join(name);
-        disk::remove(&disk::staging_path(&file))?;
+    for file in layout::paths(path, Lifetime::Node).filter(|file| !file.ends_with(CREATING)) {
         disk::remove(&file)?;
     }
     disk::sync_dir(path)?;

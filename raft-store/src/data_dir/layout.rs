@@ -1,22 +1,99 @@
-//! The names of the files in a data directory, and queries that work without opening it. The
-//! [parent module](super) describes each file.
+//! The files in a data directory, and queries that work without opening it.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-pub(super) const CREATING: &str = "creating";
-pub(crate) const IDENTITY: &str = "identity";
-pub(super) const BOOT: &str = "boot";
-pub(super) const GUARD: &str = "rollback-guard";
-pub(super) const PEERS: &str = "peers";
-pub(super) const SNAPSHOT: &str = "snapshot";
-pub(super) const LAST_SIGNED: &str = "last-signed.json";
-pub(super) const RESERVE: &str = "reserve";
-pub(super) const DATABASE: &str = "db";
-pub(super) const CONVERTING: &str = "converting";
-/// The name of the rollback guard in the pre-release build 5d0fd31.
-pub(super) const LEGACY_GUARD: &str = "guard";
+use crate::disk;
+
+/// What a file belongs to, which decides how long it stays.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Lifetime {
+    /// The file is archived when another node is created in the directory.
+    Node,
+    /// The file stays until `quorate erase`. If it describes a node or a cluster, it says which.
+    Machine,
+    /// This is a keystore's default directory, in which `quorate erase` deletes only key files.
+    Keystore,
+}
+
+macro_rules! files {
+    ($($(#[$doc:meta])+ $constant:ident = $name:literal, $lifetime:ident;)+) => {
+        $($(#[$doc])+ pub const $constant: &str = $name;)+
+
+        const FILES: &[(&str, Lifetime)] = &[$(($constant, Lifetime::$lifetime)),+];
+    };
+}
+
+// Files are removed in this order. The identity comes first because nothing opens a directory
+// without one, so an interrupted removal can't leave a partial node that still starts.
+files! {
+    /// The node's key and its cluster.
+    IDENTITY = "identity", Node;
+    /// RocksDB, with the Raft log.
+    DATABASE = "db", Node;
+    /// The number of starts, and the nonce of the latest one.
+    BOOT = "boot", Node;
+    /// What the database must contain, and the peer records while the node runs.
+    GUARD = "rollback-guard", Node;
+    /// The peer records as of the last clean shutdown.
+    PEERS = "peers", Node;
+    /// The latest snapshot, if any.
+    SNAPSHOT = "snapshot", Node;
+    /// Marks a directory whose creation hasn't finished.
+    CREATING = "creating", Node;
+    /// The staged files while an older version's directory is being converted.
+    CONVERTING = "converting", Node;
+    /// The latest signatures, as evidence for competing clusters.
+    LAST_SIGNED = "last-signed.json", Node;
+    /// The rollback guard of the pre-release build 5d0fd31.
+    LEGACY_GUARD = "guard", Node;
+    /// A temporary copy of the database, for checking a torn write-ahead log.
+    DATABASE_COPY = "db.checked", Node;
+
+    /// Space that is released when the disk fills up.
+    RESERVE = "reserve", Machine;
+    /// The socket for the CLI.
+    ADMIN_SOCKET = "admin.sock", Machine;
+    /// The results of `quorate drill`.
+    DRILL = "drill.json", Machine;
+    /// The current invitation.
+    INVITATION = "invitation.json", Machine;
+    /// The names of the nodes.
+    NAMES = "names.json", Machine;
+    /// Which nodes are voting-only. Versions up to 0.8.0 ignore this file.
+    ROLES = "roles.json", Machine;
+    /// The proofs behind the chain monitor's current alarms, for the cluster in [`STOPS`].
+    FINDINGS = "other-signers.json", Machine;
+    /// Why keys and nodes have stopped. Versions up to 0.8.0 ignore this file.
+    STOPS = "stops.json", Machine;
+    /// The splits of threshold keys, and the clients that their shares trust.
+    THRESHOLD_KEYS = "shared-keys.json", Machine;
+    /// Serializes the changes to [`THRESHOLD_KEYS`].
+    THRESHOLD_KEYS_LOCK = "shared-keys.lock", Machine;
+    /// The PINs that each token has rejected.
+    REJECTED_PINS = "rejected-pins", Machine;
+    /// Serializes HSM commands. Otherwise, two of them could both find a key name unused and take it.
+    TOKEN_LOCK = "token.lock", Machine;
+
+    /// Keys and shares that are encrypted with a password.
+    KEY_FILES = "keys", Keystore;
+    /// Keys and shares that are sealed by an HSM or a TPM.
+    SEALED_FILES = "sealed", Keystore;
+}
+
+/// Followed by a number, this names a directory that holds the files of a replaced node.
+pub const ARCHIVE_PREFIX: &str = "old-node-";
+
+/// Returns every path in `dir` that can have this lifetime, including the temporary files that an
+/// interrupted atomic write leaves behind.
+pub fn paths(dir: &Path, lifetime: Lifetime) -> impl Iterator<Item = PathBuf> {
+    FILES
+        .iter()
+        .filter(move |(_, its_lifetime)| *its_lifetime == lifetime)
+        .map(|(name, _)| dir.join(name))
+        .flat_map(|file| [disk::staging_path(&file), file])
+}
 
 /// The device and inode numbers of a file or directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 
 use super::backend;
 use super::wal::{self, Wal};
+use crate::data_dir::layout::DATABASE_COPY;
 use crate::database::backend::Database;
 use crate::database::{StoreError, TornTail};
 use crate::disk;
@@ -247,7 +248,5 @@ fn try_truncation_on_copy(
 
 /// Returns the path of the temporary copy. One left over from a crash is deleted unread.
 fn copy_path(dir: &Path) -> PathBuf {
-    let mut name = dir.file_name().unwrap_or_default().to_os_string();
-    name.push(".checked");
-    dir.with_file_name(name)
+    dir.with_file_name(DATABASE_COPY)
 }

@@ -66,10 +66,10 @@ pub fn rehearse(state: &State, commands: &[OperatorCommand]) -> Result<Vec<Effec
 }
 
 impl Effect {
-    /// Returns whether the key goes from disabled, or not enrolled, to enabled.
+    /// Returns whether the key goes from stopped, or not enrolled, to enabled.
     #[must_use]
     pub fn enables(&self) -> bool {
-        self.after.enabled && self.before.as_ref().is_none_or(|before| !before.enabled)
+        !self.after.is_stopped() && self.before.as_ref().is_none_or(EnrolledKey::is_stopped)
     }
 
     /// Returns whether the key becomes enabled, or can sign any consensus message that it couldn't

@@ -29,6 +29,10 @@ pub struct ChainView {
     pub head: Head,
     /// Each key's last attestation in the blocks that were searched. It may be this cluster's own.
     pub attested: BTreeMap<PublicKeyHash, LevelRound>,
+    /// For each key in a [handover](super::handover), the last level that its other signer is known
+    /// to have attested. Versions up to 0.9.0 don't look for that.
+    #[serde(default)]
+    pub handed_over: BTreeMap<PublicKeyHash, Level>,
 }
 
 /// The head of a chain. A more reliable or more recent one compares as greater.
@@ -59,10 +63,20 @@ impl Evidence {
         self.stops.get(&key).is_some_and(StopRecord::has_alarm)
     }
 
-    /// Returns the messages that the chain monitor has caught another signer signing with `key`.
+    /// Returns the other signer's messages for which the chain monitor has stopped `key`.
+    ///
+    /// **Invariant:** these come from a side file, so they can cause a refusal, but never choose a
+    /// level that goes into the log.
     pub fn detected(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Sighting)> {
         let record = self.stops.get(&key);
         record.into_iter().flat_map(StopRecord::signed_elsewhere)
+    }
+
+    /// Returns the last level on each chain that another signer has attested before a handover.
+    pub(super) fn handed_over(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Level)> {
+        self.chains
+            .iter()
+            .filter_map(move |(chain, view)| Some((*chain, *view.handed_over.get(&key)?)))
     }
 
     /// Returns the last attestation by `key` that each chain shows.
@@ -84,6 +98,10 @@ impl ChainView {
         for (key, position) in other.attested {
             let latest = self.attested.entry(key).or_insert(position);
             *latest = position.max(*latest);
+        }
+        for (key, level) in other.handed_over {
+            let latest = self.handed_over.entry(key).or_insert(level);
+            *latest = level.max(*latest);
         }
     }
 }

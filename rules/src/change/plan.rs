@@ -52,9 +52,9 @@ pub fn safe_first_levels(
     enabled: bool,
     evidence: &Evidence,
 ) -> Chains {
-    let is_resuming = enabled && current.is_some_and(|current| !current.enabled);
+    let is_resuming = enabled && current.is_some_and(EnrolledKey::is_stopped);
 
-    let from_heads = evidence.chains.iter().filter_map(|(chain, view)| {
+    let floors = evidence.chains.iter().filter_map(|(chain, view)| {
         let first_level = current.and_then(|current| current.policy.chains.first_level(*chain));
         let is_outdated = wanted.first_level(*chain) < view.head.level();
         let is_overtaken = is_outdated && view.attested.contains_key(&key);
@@ -72,12 +72,9 @@ pub fn safe_first_levels(
         };
         Some((*chain, floor))
     });
-    let from_monitor = evidence
-        .detected(key)
-        .filter_map(|(chain, sighting)| Some((chain, sighting.position.level.next()?)));
 
     let mut chains = wanted.clone();
-    for (chain, floor) in from_heads.chain(from_monitor) {
+    for (chain, floor) in floors {
         if let Some(level) = first_level_mut(&mut chains, current, chain) {
             *level = floor.max(*level);
         }

@@ -5,9 +5,9 @@ use tezos::{ChainId, Kind, Level};
 
 use super::effect::{Effect, first_open_position};
 use super::evidence::{Evidence, Head};
+use super::handover::{self, is_above_watermarks};
 use super::stop::{Sighting, Stop};
-use super::{LEVELS_ABOVE_HEAD_MAX, OBSERVATION_LEVELS, RECENT_LEVELS};
-use crate::state::EnrolledKey;
+use super::{LEVELS_ABOVE_HEAD_MAX, RECENT_LEVELS};
 
 /// What the sender of a command vouches for. The default vouches for nothing.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -21,6 +21,9 @@ pub struct Intent {
     /// Whether the command only makes the key match a keys file, so that disabling the key isn't a
     /// safety stop.
     pub is_from_keys_file: bool,
+    /// Whether the command is part of a recovery. Versions up to 0.9.0 don't say.
+    #[serde(default)]
+    pub is_recovery: bool,
 }
 
 /// When a command can lift a safety stop, from the least to the most permissive.
@@ -29,8 +32,7 @@ pub enum Resume {
     /// The stop stays in force.
     #[default]
     Never,
-    /// Only in a *handover*: the operator disabled the key to use it in another signer, that signer
-    /// has stopped, and the command imports its watermarks.
+    /// Only in a [handover], once the other signer has stopped.
     InHandover,
     /// The operator has asked for the stop to be lifted.
     OnPurpose,
@@ -46,6 +48,12 @@ pub enum Objection {
     StoppedByMonitor,
     /// The change would enable a key that the operator has disabled, and isn't a handover.
     StoppedByOperator,
+    /// The change would enable a key, and nobody knows why it was disabled.
+    StoppedForUnknownReason,
+    /// The change builds on the empty policy of a placeholder.
+    UnfinishedRecovery,
+    /// The change would be a handover, but the chain doesn't show that there was another signer.
+    UnconfirmedHandover,
     /// The change would be a handover, but the other signer has recently attested `level`.
     StillAttesting { chain: ChainId, level: Level },
     /// The change would be a handover, but another cluster says that it's still using the key.
@@ -69,6 +77,9 @@ pub fn review(effect: &Effect, intent: Intent, evidence: &Evidence) -> Vec<Objec
     if effect.opens_anything() && !intent.has_passed_preflight {
         objections.push(Objection::NoPreflight);
     }
+    if builds_on_placeholder(effect, intent) {
+        objections.push(Objection::UnfinishedRecovery);
+    }
     objections.extend(lifts_safety_stop(effect, intent.resume, evidence));
     objections.extend(opens_signed_levels(effect, evidence));
 
@@ -81,20 +92,14 @@ pub fn review(effect: &Effect, intent: Intent, evidence: &Evidence) -> Vec<Objec
     objections
 }
 
-/// Returns whether a watermark at `level` shows that another signer has used `key` since this
-/// cluster last did. Importing a watermark raises the key's own, so a repeated import never does.
-#[must_use]
-pub fn is_newer_watermark(key: &EnrolledKey, chain: ChainId, level: Level) -> bool {
-    // The key may have signed nothing since it was last enabled. Its first level still tells when
-    // that was, to within an observation period.
-    let first_level = key.policy.chains.first_level(chain).unwrap_or(Level::ZERO);
-    let enabled_at = first_level.get().saturating_sub(OBSERVATION_LEVELS);
-    level.get() > enabled_at && is_above_watermarks(key, chain, level)
-}
-
-fn is_above_watermarks(key: &EnrolledKey, chain: ChainId, level: Level) -> bool {
-    key.highest_watermark(chain)
-        .is_none_or(|highest| level > highest.level)
+/// Editing a placeholder would keep the recovery from restoring its policy, and enabling one would
+/// last only until the recovery disables it again.
+fn builds_on_placeholder(effect: &Effect, intent: Intent) -> bool {
+    let was_placeholder = effect.before.as_ref().is_some_and(|before| {
+        before.is_placeholder() && before.generation != effect.after.generation
+    });
+    let has_complete_policy = intent.is_recovery || intent.is_from_keys_file;
+    was_placeholder && effect.after.is_stopped() && !has_complete_policy
 }
 
 fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Option<Objection> {
@@ -103,22 +108,29 @@ fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Op
     }
 
     let before = effect.before.as_ref()?;
-    let imports = || effect.imports.iter();
-    let is_handover =
-        imports().any(|import| is_newer_watermark(before, import.chain, import.level));
-    let was_used_elsewhere =
-        imports().any(|import| is_above_watermarks(before, import.chain, import.level));
+    let was_used_elsewhere = effect
+        .imports
+        .iter()
+        .any(|import| is_above_watermarks(before, import.chain, import.level));
 
     match (evidence.stop(before)?, resume) {
         (_, Resume::OnPurpose) => None,
         (Stop::OtherSigner, _) => Some(Objection::StoppedByMonitor),
-        (Stop::Operator, Resume::InHandover) if is_handover => {
-            other_signer_is_active(effect, evidence)
+        (Stop::Unknown, _) => Some(Objection::StoppedForUnknownReason),
+        (Stop::Operator, Resume::InHandover) if handover::is_claimed(effect) => {
+            review_handover(effect, evidence)
         }
         (Stop::Operator, _) => Some(Objection::StoppedByOperator),
         (Stop::KeysFile, _) if was_used_elsewhere => other_signer_is_active(effect, evidence),
         (Stop::KeysFile, _) => None,
     }
+}
+
+fn review_handover(effect: &Effect, evidence: &Evidence) -> Option<Objection> {
+    if !handover::is_confirmed(effect, evidence) && !handover::is_unverifiable(effect, evidence) {
+        return Some(Objection::UnconfirmedHandover);
+    }
+    other_signer_is_active(effect, evidence)
 }
 
 /// Newer watermarks aren't enough for a handover, because every fresh copy from a running signer
@@ -127,8 +139,12 @@ fn other_signer_is_active(effect: &Effect, evidence: &Evidence) -> Option<Object
     if evidence.claimed_elsewhere.contains(&effect.key) {
         return Some(Objection::StillClaimed);
     }
-    evidence.attested(effect.key).find_map(|(chain, sighting)| {
-        let level = sighting.position.level;
+
+    let mut attested = evidence
+        .attested(effect.key)
+        .map(|(chain, sighting)| (chain, sighting.position.level))
+        .chain(evidence.handed_over(effect.key));
+    attested.find_map(|(chain, level)| {
         let head = evidence.chains.get(&chain)?.head.level()?;
 
         // The head contains the attestations for the level before it.
@@ -140,9 +156,15 @@ fn other_signer_is_active(effect: &Effect, evidence: &Evidence) -> Option<Object
 /// A known message is harmless if the key starts above its level. A gapless migration may start at
 /// that very level instead, because the imported watermarks say which rounds are left.
 fn opens_signed_levels(effect: &Effect, evidence: &Evidence) -> impl Iterator<Item = Objection> {
-    let sightings = evidence
-        .attested(effect.key)
-        .chain(evidence.detected(effect.key));
+    // A stop record can be damaged, and must not block its key until the chain has caught up.
+    let detected = evidence.detected(effect.key).filter(|(chain, sighting)| {
+        let head = evidence
+            .chains
+            .get(chain)
+            .and_then(|view| view.head.level());
+        head.is_none_or(|head| !is_far_ahead(sighting.position.level, head))
+    });
+    let sightings = evidence.attested(effect.key).chain(detected);
 
     sightings.filter_map(|(chain, sighting)| {
         let level = sighting.position.level;
@@ -183,8 +205,16 @@ fn lowers_into_past(effect: &Effect, chain: ChainId, head: Head) -> Option<Objec
 }
 
 fn closes_far_ahead(effect: &Effect, chain: ChainId, head: Head) -> Option<Objection> {
+    // Only a recovery enrolls a stopped key. Its watermarks must not hold up the other keys.
+    if effect.before.is_none() && effect.after.is_stopped() {
+        return None;
+    }
+
     let level = effect.closes_up_to(chain)?;
     let head = head.level()?;
-    let is_far = level.get() > head.get().saturating_add(LEVELS_ABOVE_HEAD_MAX);
-    is_far.then_some(Objection::FarAhead { chain, level, head })
+    is_far_ahead(level, head).then_some(Objection::FarAhead { chain, level, head })
+}
+
+const fn is_far_ahead(level: Level, head: Level) -> bool {
+    level.get() > head.get().saturating_add(LEVELS_ABOVE_HEAD_MAX)
 }

@@ -7,6 +7,8 @@ mod boundaries;
 mod examples;
 mod plans;
 mod properties;
+mod records;
+mod steps;
 mod world;
 
 use std::collections::BTreeSet;
@@ -14,7 +16,8 @@ use std::collections::BTreeSet;
 use rules::change::Objection;
 
 use self::properties::Violation;
-use self::world::{Command, Event, Step, World};
+use self::steps::{Command, Event, Step};
+use self::world::World;
 
 /// The number of steps after each starting point.
 const DEPTH: usize = 5;
@@ -87,6 +90,9 @@ fn the_search_fails_without_any_one_rule_r49() {
     assert_needed!(NoPreflight, OpenedWithoutPreflight);
     assert_needed!(StoppedByMonitor, StopLifted);
     assert_needed!(StoppedByOperator, StopLifted);
+    assert_needed!(StoppedForUnknownReason, StopLifted);
+    assert_needed!(UnconfirmedHandover, StopLifted);
+    assert_needed!(UnfinishedRecovery, EnabledInVain);
     assert_needed!(StillAttesting, StopLifted);
     assert_needed!(StillClaimed, StopLifted);
     assert_needed!(SignedElsewhere, OpenedSignedLevel);

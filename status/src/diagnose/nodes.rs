@@ -317,8 +317,8 @@ fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<
         return Some(problem.with_fix(format!("{}.", capitalize(NEEDS_DEVICE_ADVICE))));
     }
     Some(problem.with_command(
-        "`quorate key check` shows why. To copy a missing key (other than a threshold key), run \
-         this on a node that has it",
+        "`quorate key check` shows why. If the node is meant to hold keys, copy a missing one \
+         (other than a threshold key) by running this on a node that has it",
         "quorate key send",
     ))
 }

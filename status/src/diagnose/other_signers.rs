@@ -42,6 +42,10 @@ pub(super) fn rival_problem(rival: &Rival, severity: Severity) -> Problem {
 
 fn proof_problem(facts: &Facts, key: &KeyFacts, proof: &OtherSignerProof, age_s: u64) -> Problem {
     let hash = key.hash;
+    if key.enabled {
+        return still_enabled(key, proof, age_s);
+    }
+
     let disabled_because = |reason| {
         let diagnosis = format!("{hash} is disabled because {reason}");
         Problem::new(Code::OtherSigner, Severity::Stake, diagnosis).with_key(hash)
@@ -76,4 +80,21 @@ fn proof_problem(facts: &Facts, key: &KeyFacts, proof: &OtherSignerProof, age_s:
     );
     disabled_because(reason)
         .with_command("Shut down the other signer permanently, then run", enable)
+}
+
+/// The command that disables the key has either not been committed yet, or has been lost.
+fn still_enabled(key: &KeyFacts, proof: &OtherSignerProof, age_s: u64) -> Problem {
+    let hash = key.hash;
+    let diagnosis = format!(
+        "{hash} is enabled, although another signer used it at level {}, {} ago",
+        proof.level,
+        duration(age_s)
+    );
+    Problem::new(Code::OtherSigner, Severity::Stake, diagnosis)
+        .with_key(hash)
+        .with_command(
+            "Quorate's own attempt to disable it has failed or was undone. Stop signing until that \
+             signer is off for good",
+            format!("quorate key disable {hash}"),
+        )
 }

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use super::storage;
 use crate::phrasing::{duration, join_with_and};
-use crate::{Code, Facts, Fault, NodeReport, Problem, Severity, StuckReason, manual};
+use crate::{
+    Code, Facts, Fault, NodeDiagnostics, NodeReport, Problem, Severity, StuckReason, manual,
+};
 
 const BACKUP_AGE_MAX_S: u64 = 2 * 86_400;
 
@@ -17,7 +19,8 @@ const SAFEGUARDS: [&str; 4] = ["heartbeat_url", "octez_node", "power", "signer.t
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let mut problems = faults(facts);
 
-    let mut differences = differences(facts);
+    let advisory = differences(facts, |node| &node.advisory_settings);
+    let mut differences = differences(facts, |node| &node.settings);
     // If only some nodes have an octez-node, that difference is the problem to fix, whichever node
     // happens to lead.
     match differences.get_mut("octez_node") {
@@ -25,6 +28,10 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         None => problems.extend(chain_not_monitored(facts)),
     }
     problems.extend(differences.into_values());
+    problems.extend(advisory.into_values().map(|problem| Problem {
+        is_advisory: true,
+        ..problem
+    }));
 
     problems.extend(mixed_versions(facts));
     problems.extend(single_node(facts));
@@ -107,10 +114,13 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
 }
 
 /// Returns a problem for each setting that should match on all nodes but doesn't.
-fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
+fn differences(
+    facts: &Facts,
+    fingerprints: fn(&NodeDiagnostics) -> &BTreeMap<String, String>,
+) -> BTreeMap<&str, Problem> {
     let mut settings = BTreeMap::<&str, BTreeMap<&str, Vec<&str>>>::new();
     for node in facts.reachable_voters() {
-        for (name, value) in &node.facts.diagnostics.settings {
+        for (name, value) in fingerprints(&node.facts.diagnostics) {
             let nodes_by_value = settings.entry(name).or_default();
             nodes_by_value.entry(value).or_default().push(&node.name);
         }
@@ -129,9 +139,9 @@ fn differences(facts: &Facts) -> BTreeMap<&str, Problem> {
             format!("The setting {name} differs: {}", groups.join(" versus "))
         };
         let problem = Problem::new(Code::SettingsDiffer, Severity::Later, diagnosis).with_fix(
-            "The cluster will behave differently when the leader changes. Use the same \
-                 value in every node.toml, then restart the nodes one at a time, waiting for \
-                 fault tolerance to recover in between.",
+            "The cluster will behave differently after a failover. Use the safer choice in every \
+             node.toml, then restart the nodes one at a time, waiting for fault tolerance to \
+             recover in between.",
         );
         problems.insert(name, problem);
     }

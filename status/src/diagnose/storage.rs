@@ -1,7 +1,7 @@
-//! Explains what running nodes have found wrong with their own files.
+//! Explains what nodes have found wrong with their own files, or with the cluster's history.
 
 use crate::phrasing::join_with_and;
-use crate::{Code, Facts, Problem, Severity};
+use crate::{Code, Facts, NodeReport, Problem, Severity, manual};
 
 pub(super) fn damaged_data(facts: &Facts, names: &[&str], error: &str) -> Problem {
     let nodes = join_with_and(names);
@@ -33,4 +33,20 @@ pub(super) fn unreadable_files(nodes: &str, error: &str) -> Problem {
         format!("The check found: {error}.\nAfter the repair, run this on {nodes}"),
         "quorate check",
     )
+}
+
+pub(super) fn lost_history(node: &NodeReport) -> Problem {
+    let name = &node.name;
+    let diagnosis = format!(
+        "The cluster may have lost committed log entries: {name} shut down because its history \
+         contradicts that of the other nodes"
+    );
+    let fix = format!(
+        "The cluster may have double signed, and undone commands such as `key disable`. Keep the \
+         data of {name}, and follow {}. This warning ends once you have replaced that node.",
+        manual::section("troubleshooting", "Lost history")
+    );
+    Problem::new(Code::HistoryLost, Severity::Stake, diagnosis)
+        .with_fix(fix)
+        .with_node(node.id)
 }

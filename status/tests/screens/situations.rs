@@ -122,6 +122,14 @@ type Situation = (&'static str, fn(&mut Facts));
 pub(crate) const SITUATIONS: &[Situation] = &[
     ("healthy", |_| {}),
     ("other signer", other_signer),
+    ("other signer of an enabled key", |facts| {
+        other_signer(facts);
+        the_key(facts).enabled = true;
+    }),
+    ("lost history", |facts| {
+        dead(facts, 3);
+        facts.contradicting_nodes.insert(NodeId(3));
+    }),
     ("other signer is a cluster that runs", |facts| {
         other_signer(facts);
         rival(facts, Verdict::Elsewhere)

@@ -17,6 +17,9 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
         .play("... (edpk...):")
         .press_ctrl_c();
     site.write(1, "data/mine", "");
+    for leftover in ["data/token.lock", "data/stops.json.new"] {
+        site.write(1, leftover, "");
+    }
 
     let question = "This machine may have the only copy of $BAKER. ... (yes/no):";
     site.run(1, "erase")

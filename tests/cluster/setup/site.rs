@@ -224,6 +224,12 @@ impl Site {
         Ok(String::from_utf8(output.stdout).unwrap())
     }
 
+    /// Retries a shell command until it succeeds.
+    #[track_caller]
+    pub(super) fn wait_for_success(&self, machine: u8, line: &str) {
+        wait_for_blocking(line, PATIENCE, || self.sh(machine, line)).unwrap();
+    }
+
     /// Retries a command until its output contains `text`, regardless of its exit code.
     #[track_caller]
     pub(super) fn wait_for_output(&self, machine: u8, args: &str, text: &str) {
@@ -246,7 +252,7 @@ impl Site {
     }
 
     /// Runs a command with `--json`, whatever its exit code.
-    fn json(&self, machine: u8, command: &str) -> Result<Value, String> {
+    pub(super) fn json(&self, machine: u8, command: &str) -> Result<Value, String> {
         let (Ok(output) | Err(output)) = self.script(machine, &format!("{command} --json"));
         serde_json::from_str(output.lines().next().unwrap_or_default()).or(Err(output))
     }

@@ -45,12 +45,41 @@ fn a_replacement_inherits_the_role_even_after_a_restart() {
 
 #[test]
 #[ignore = "in test-rest"]
-fn an_unknown_role_is_reported_before_the_join_command() {
+fn a_replacement_of_unknown_role_receives_keys_only_on_request() {
     let site = with_voting_only_n3();
     lose_n3_and_restart(&site, "rm data/roles.json");
 
     site.run(1, "invite")
-        .play("WARNING: this node cannot tell whether n3 was a voting-only node. ... quorate join");
+        .play("WARNING: this node cannot tell whether n3 was a voting-only node. ... quorate join")
+        .press_ctrl_c();
+
+    let join = site.script(1, "invite --yes").unwrap();
+    site.run(4, &join.replace("quorate ", "")).exits_with(
+        0,
+        "... WARNING: n4 receives no keys, ... send` on a node ...",
+    );
+    site.wait_for_problem(1, "cluster status", "key_missing", "n4");
+    site.fails_with(1, "setup --yes", "n4 receives no keys");
+    assert_eq!(site.key_file_count(4), 0);
+
+    site.script(1, "key send --yes").unwrap();
+    assert_eq!(site.key_file_count(4), 1);
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn a_role_is_saved_as_soon_as_the_disk_allows_it() {
+    let site = with_voting_only_n3();
+    site.stop(1);
+    site.sh(1, "rm data/roles.json && mkdir data/roles.json")
+        .unwrap();
+    site.start(1);
+    site.wait_for_fault_tolerance(1, 1);
+
+    site.wait_for_success(1, "grep -q 'ignoring an unreadable file' node.log");
+    site.wait_for_success(1, "grep -q 'cannot save' node.log");
+    site.sh(1, "rmdir data/roles.json").unwrap();
+    site.wait_for_success(1, "grep -q true data/roles.json");
 }
 
 #[test]

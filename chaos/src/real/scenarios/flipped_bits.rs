@@ -256,7 +256,9 @@ impl Outcome {
 
         match self {
             Self::Refused(EXIT_REPAIRABLE)
-                if !bit.file.ends_with(node::keys::threshold_keys::FILE) =>
+                if !bit
+                    .file
+                    .ends_with(raft_store::data_dir::layout::THRESHOLD_KEYS) =>
             {
                 Err(ScenarioError::step(format!(
                     "{location} was flipped, and the node exited with {EXIT_REPAIRABLE}"

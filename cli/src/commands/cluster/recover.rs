@@ -47,24 +47,26 @@ pub(in crate::commands) struct RecoverArgs {
 
 impl RecoverArgs {
     pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
-        let old = backups::read(&self.watermarks)?;
+        // Report a bad file even if there is no node.
+        backups::read_each(&self.watermarks)?;
         let config = Config::load(config_file)?;
         if self.head.is_empty() && self.first_level.is_empty() {
             self.head.extend(config.octez_node.clone());
         }
 
-        let recovery = ManualRecovery {
-            old,
-            octez_nodes: self.head,
-            given_levels: self.first_level,
-            margin: self.margin,
-            intent: Intent {
-                resume: self.stop.resume(),
-                ..self.far_ahead.intent()
-            },
-            prompt: Prompt::new(self.yes),
-        };
         with_node(config_file, async |node| {
+            let files = backups::without_own(&self.watermarks, &node).await?;
+            let recovery = ManualRecovery {
+                old: backups::read(&files)?,
+                octez_nodes: self.head,
+                given_levels: self.first_level,
+                margin: self.margin,
+                intent: Intent {
+                    resume: self.stop.resume(),
+                    ..self.far_ahead.intent()
+                },
+                prompt: Prompt::new(self.yes),
+            };
             for result in recovery.run(&config, &node).await? {
                 output::line(&result);
             }

@@ -6,7 +6,7 @@ use crate::Result;
 use crate::commands::shared::onboarding::AddArgs;
 use crate::local::machine::Machine;
 use crate::operations::onboarding::add::Add;
-use crate::operations::onboarding::send::send_and_report;
+use crate::operations::onboarding::send;
 use crate::ui::Prompt;
 
 pub(super) fn run(config_file: &Path, args: AddArgs) -> Result<()> {
@@ -16,6 +16,6 @@ pub(super) fn run(config_file: &Path, args: AddArgs) -> Result<()> {
 
 pub(super) fn send(config_file: &Path, prompt: Prompt) -> Result<()> {
     Machine::run_hardened(config_file, async |machine| {
-        send_and_report(machine, prompt).await
+        send::run(machine, prompt).await
     })
 }

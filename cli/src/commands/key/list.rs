@@ -69,6 +69,14 @@ fn print_key(report: &KeyReport, has_competing_cluster: bool) {
         return;
     };
 
+    if enrolled.policy.is_placeholder_for(&report.public_key) {
+        output::print(&Text::new(Style::Warning, "  stopped").then(
+            Style::Plain,
+            ", because its recovery was interrupted; run the recovery command again",
+        ));
+        return print_watermarks(enrolled);
+    }
+
     let state = if enrolled.enabled {
         Text::new(Style::Success, "  enabled")
     } else {

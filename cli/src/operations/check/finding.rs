@@ -21,7 +21,6 @@ pub(crate) enum LocalCode {
     // The local node
     BackupTimerDisabled,
     ConfigInvalid,
-    HistoryLost,
     NoNode,
     NodeDamaged,
     NodeDisabled,
@@ -188,7 +187,7 @@ impl From<Problem> for Finding {
         Self {
             local_code: None,
             // An operator may well prefer to keep operations away from an online key.
-            is_advisory: problem.code == Code::CannotVote,
+            is_advisory: problem.code == Code::CannotVote || problem.is_advisory,
             problem,
         }
     }

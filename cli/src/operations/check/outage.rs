@@ -130,7 +130,7 @@ fn not_inspected(error: &ExitError) -> Finding {
 fn lost_history(config: &Config) -> Finding {
     let diagnosis = "This node stopped because the other nodes have lost committed log entries. \
                      They may have double signed, and undone operator commands such as `key disable`";
-    Finding::new(LocalCode::HistoryLost, Severity::Stake, diagnosis).with_command(
+    Finding::cluster(Code::HistoryLost, Severity::Stake, diagnosis).with_command(
         format!(
             "This node's data is intact, so keep it. Do not recover a cluster from it, because \
              the other nodes are still signing. Follow {}, which starts by reading what they \

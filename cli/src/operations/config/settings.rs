@@ -2,14 +2,13 @@
 //!
 //! Every write is atomic, and a configuration is validated before it replaces the previous one.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
-use node::config::{Config, HeartbeatUrl};
+use node::config::{Config, EqualSettings, PlainHttp};
 use node::exit::{Exit, ExitError};
 use node::input::{self, CONFIG_BYTES_MAX};
 use node::octez_node::OctezNode;
@@ -17,7 +16,6 @@ use raft_store::disk;
 use rules::names::NodeName;
 use rustix::fs::{Mode, OFlags};
 use status::manual;
-use tezos::PublicKeyHash;
 use toml::Value;
 use toml_edit::DocumentMut;
 use zeroize::Zeroizing;
@@ -44,9 +42,7 @@ pub(crate) struct InitialConfig<'a> {
     pub(crate) name: &'a NodeName,
     pub(crate) address: IpAddr,
     pub(crate) octez_node: Option<&'a OctezNode>,
-    pub(crate) heartbeat_url: Option<&'a HeartbeatUrl>,
-    pub(crate) baker: Option<PublicKeyHash>,
-    pub(crate) times: &'a BTreeMap<String, u64>,
+    pub(crate) cluster: &'a EqualSettings,
 }
 
 impl InitialConfig<'_> {
@@ -91,9 +87,20 @@ impl InitialConfig<'_> {
     }
 
     fn render(&self, data_dir: &str, password_file: &Path) -> Result<String> {
+        let [peers, mut signer, ops] = PORTS.map(|port| SocketAddr::new(self.address, port));
+        // This node has no certificate yet, and must not be the one that serves plain HTTP.
+        if self.cluster.allow_plain_http == Some(PlainHttp::Loopback) && !self.address.is_loopback()
+        {
+            signer.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+
         let [peers, signer, ops] =
-            PORTS.map(|port| Value::from(SocketAddr::new(self.address, port).to_string()));
-        let heartbeat_url = self.heartbeat_url.map(|url| url.secret().to_string());
+            [peers, signer, ops].map(|socket| Value::from(socket.to_string()));
+        let heartbeat_url = self
+            .cluster
+            .heartbeat_url
+            .as_ref()
+            .map(|url| url.secret().to_string());
         let template = format!(
             include_str!("../node.toml.in"),
             name = Value::from(&**self.name),
@@ -103,7 +110,7 @@ impl InitialConfig<'_> {
                 self.octez_node.map(OctezNode::to_config_value)
             ),
             heartbeat_url = optional_setting("heartbeat_url", heartbeat_url),
-            baker = optional_setting("baker", self.baker.map(|baker| baker.to_string())),
+            baker = optional_setting("baker", self.cluster.baker.map(|baker| baker.to_string())),
             peers = peers,
             signer = signer,
             ops = ops,
@@ -111,14 +118,14 @@ impl InitialConfig<'_> {
         );
 
         let mut document = parse(&template)?;
-        node_toml::add_keystore(&mut document, node_toml::default_keystore(password_file));
-
-        let mut text = document.to_string();
-        if !self.times.is_empty() {
-            text.push_str("\n# These timeouts must be the same on every node.\n[times]\n");
-            text.push_str(&toml::to_string(self.times).map_err(ExitError::failed)?);
+        // The template has places for some of these settings, and the others are appended.
+        for (name, value) in self.cluster.entries() {
+            if let Some(value) = value {
+                node_toml::set_nested(&mut document, name, &value).map_err(ExitError::failed)?;
+            }
         }
-        Ok(text)
+        node_toml::add_keystore(&mut document, node_toml::default_keystore(password_file));
+        Ok(document.to_string())
     }
 }
 
@@ -260,4 +267,63 @@ fn install(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(access.mode))?;
 
     disk::rename(&staged, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INVITER: &str = r#"
+        data_dir = "data"
+        baker = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"
+        heartbeat_url = "https://ping.example.org/1234"
+        audit_file = "/inviter/audit"
+        rollback_guard_file = "/inviter/guard"
+        peers.address = "10.0.0.1:7101"
+        times = { sign_timeout_ms = 600, drain_wait_ms = 5 }
+
+        [signer]
+        listen = "10.0.0.1:6732"
+        base_path = "/a"
+        allow_list_known_keys = true
+        allow_to_prove_possession = true
+        allow_plain_http = "anyone"
+        limits = { body_ms = 70, in_flight_max = 9 }
+        tls = { certificate = "/inviter/certificate", key = "/inviter/key" }
+    "#;
+
+    #[test]
+    fn a_new_node_inherits_the_equal_settings_and_reports_the_required_ones() {
+        let parse = |text: &str| Config::parse(text, Path::new("/node.toml")).unwrap();
+        let inviter = parse(INVITER);
+        let initial = InitialConfig {
+            name: &"n2".parse().unwrap(),
+            address: [10, 0, 0, 2].into(),
+            octez_node: None,
+            cluster: &inviter.equal_settings(),
+        };
+        let text = initial.render("data", Path::new("password")).unwrap();
+        let joined = parse(&text);
+
+        assert!(
+            !text.contains("/inviter") && text.starts_with(GENERATED_MARKER),
+            "{text}"
+        );
+        assert_eq!(joined.times, inviter.times);
+        assert_eq!(joined.signer.limits, inviter.signer.limits);
+        assert!(joined.signer.listen.ip().is_loopback());
+
+        let theirs = inviter.fingerprints().into_all();
+        let mut differing = joined.fingerprints().into_all();
+        differing.retain(|name, ours| theirs[name] != *ours);
+        assert_eq!(
+            Vec::from_iter(differing.keys()),
+            [
+                "audit_file",
+                "rollback_guard_file",
+                "signer.listen (on a network address)",
+                "signer.tls"
+            ]
+        );
+    }
 }

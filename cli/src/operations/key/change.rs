@@ -14,8 +14,8 @@ use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
-use rules::change::{Intent, Resume, plan};
-use rules::command::{OperatorCommand, REDUNDANT_BAKERS_FORMAT};
+use rules::change::{self, Intent, Resume, Stop, plan};
+use rules::command::{OperatorCommand, REDUNDANT_BAKERS_FORMAT, Refusal};
 use rules::state::{EnrolledKey, Policy};
 use serde::Serialize;
 use status::phrasing::redundant_bakers_advice;
@@ -27,6 +27,7 @@ use super::observation_period::{Notice, ObservationPeriod};
 use super::policy_edit::{PolicyEdit, ResolvedEdit};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
+use crate::keys_file::plan::to_state;
 use crate::keys_file::{describe, warnings};
 use crate::local::{AdminClient, with_node};
 use crate::ui::{Progress, Prompt, output};
@@ -121,13 +122,27 @@ impl KeyChange {
             let reports = node.keys().await?;
             let generation = self.expected_generation(self.enrolled(&reports)?);
 
-            let commands = vec![OperatorCommand::RaiseWatermark {
+            let mut commands = vec![OperatorCommand::RaiseWatermark {
                 key,
                 generation,
                 chain,
                 kind,
                 level,
             }];
+            // A script that reacts to an alarm must not fail because the chain monitor was faster.
+            // An edit without effect still gives it an entry to wait for.
+            let rehearsal = change::rehearse(&to_state(&reports), &commands);
+            if matches!(rehearsal, Err(Refusal::AlreadyHigher { .. }))
+                && self.stop(&node, &reports).await? == Some(Stop::OtherSigner)
+            {
+                output::paragraph(&format!("Level {level} is already closed."));
+                commands = vec![OperatorCommand::Edit {
+                    key,
+                    generation,
+                    edit: Box::default(),
+                }];
+            }
+
             let question = format!(
                 "Never sign with {key} on {chain} at or below level {level}? This cannot be \
                  undone."
@@ -209,6 +224,15 @@ impl KeyChange {
             notices.iter().for_each(Notice::print);
             ChangeOutput::of_last(committed)
         })
+    }
+
+    /// Returns why the key is disabled, if it is.
+    async fn stop(&self, node: &AdminClient, reports: &KeyReports) -> Result<Option<Stop>> {
+        let mut records = node.stop_records(&[self.key]).await?;
+        let record = records.remove(&self.key).unwrap_or_default();
+        Ok(reports
+            .enrolled_key(self.key)
+            .and_then(|key| record.stop(&key)))
     }
 
     fn preflight(&self, config: &Config, intent: Intent) -> Result<Preflight> {

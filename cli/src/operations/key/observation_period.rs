@@ -81,7 +81,7 @@ impl ObservationPeriod {
         let wanted = chains.clone();
         *chains = safe_first_levels(key, current, &wanted, enabled, &self.evidence);
 
-        if let Some(current) = current.filter(|current| enabled && !current.enabled) {
+        if let Some(current) = current.filter(|current| enabled && current.is_stopped()) {
             return Ok(vec![self.resumption_notice(current, chains)?]);
         }
         let chain_ids = self.evidence.chains.keys();

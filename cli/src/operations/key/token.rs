@@ -11,15 +11,13 @@ use node::keys::file_lock::FileLock;
 use node::keys::pin::PinSource;
 use node::keys::token;
 use raft_store::data_dir::DataDir;
+use raft_store::data_dir::layout;
 use tezos::PublicKeyHash;
 
 use super::keystore::{StoredKey, StoredSecrets};
 use crate::Result;
 use crate::local::runtime;
 use crate::ui::{Progress, output};
-
-/// Serializes HSM commands. Otherwise, two of them could both find a key name unused and take it.
-const LOCK_FILE: &str = "token.lock";
 
 /// Long enough for most key operations, although some HSMs take minutes.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,7 +38,7 @@ fn lock_tokens(config: &Config) -> Result<LoginLock> {
         "Waiting for another command to release the HSM",
         LOCK_TIMEOUT,
     );
-    let path = config.data_dir.join(LOCK_FILE);
+    let path = config.data_dir.join(layout::TOKEN_LOCK);
     match FileLock::wait(&path, LOCK_TIMEOUT)? {
         lock @ LoginLock::Acquired(_) => Ok(lock),
         LoginLock::HeldBy(process) => Err(ExitError::failed(format!(

@@ -14,6 +14,7 @@ use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::exit::ExitError;
 use node::keys::secret_files;
 use raft_store::data_dir::DataDir;
+use raft_store::data_dir::layout::{self, Lifetime};
 use raft_store::disk;
 use raft_store::identity::ClusterState;
 use status::phrasing::join_with_and;
@@ -26,20 +27,6 @@ use crate::local::user;
 use crate::operations::config::settings;
 use crate::recovery::backups;
 use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
-
-/// The files in a data directory that `DataDir::erase` doesn't know about.
-const AUXILIARY_FILES: [&str; 10] = [
-    "admin.sock",
-    "drill.json",
-    "invitation.json",
-    "names.json",
-    "other-signers.json",
-    "rejected-pins",
-    "roles.json",
-    "shared-keys.json",
-    "shared-keys.lock",
-    "stops.json",
-];
 
 const UNCHANGED: &str = "nothing was deleted.";
 
@@ -230,10 +217,11 @@ fn erase_data(config: &Config, key_files: &[PathBuf]) -> Result<()> {
         DataDir::erase(&config.data_dir)?;
     }
 
-    let auxiliary_files = AUXILIARY_FILES.map(|name| config.data_dir.join(name));
+    // These include the restrictions on key shares, so they must outlast the key files.
+    let side_files: Vec<_> = layout::paths(&config.data_dir, Lifetime::Machine).collect();
     let files = key_files
         .iter()
-        .chain(&auxiliary_files)
+        .chain(&side_files)
         .chain(&config.rollback_guard_file);
     for path in files {
         disk::remove(path).map_err(ExitError::io)?;

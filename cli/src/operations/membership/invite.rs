@@ -52,6 +52,7 @@ impl Invite {
             has_followed = wait::for_load_balancers(machine).await?;
             next_steps::show_health(machine).await?;
         }
+        next_steps::show_withheld_keys(&invitation.guests);
 
         let new_addresses: Vec<_> = invitation
             .guests

@@ -301,6 +301,7 @@ async fn register(
         name,
         member: spec.member(),
         is_voting_only: machine.config()?.keystores.is_empty(),
+        is_role_unknown: false,
     };
 
     let response = inviter
@@ -316,6 +317,7 @@ async fn register(
 /// Shows the operator's next step. If there is none, waits until the cluster is ready, so that a
 /// script can use it as soon as the last `join` returns.
 async fn finish(machine: &Machine, response: &JoinResponse) -> Result<()> {
+    next_steps::show_withheld_keys(&response.guests);
     if response.missing > 0 {
         let ordinal = if response.members.len() == 1 {
             "third"
@@ -355,7 +357,8 @@ fn is_ready(status: &Status, response: &JoinResponse) -> bool {
     }
 
     // Shares are never sent, and an HSM may refuse to export its keys, so don't wait for either.
-    if response.has_hsm || response.has_shares {
+    let withholds_keys = response.guests.iter().any(|node| node.is_role_unknown);
+    if response.has_hsm || response.has_shares || withholds_keys {
         return true;
     }
 

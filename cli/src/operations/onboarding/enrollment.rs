@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::authorized_keys;
 use super::baker::Baker;
-use super::secrets::KeySources;
+use super::secrets::{BackupKeys, KeySources};
 use crate::activation::{EntryPoint, Hazard, Preflight};
 use crate::local::machine::Machine;
 use crate::local::octez::Survey;
@@ -114,9 +114,13 @@ impl<'a> PendingEnrollment<'a> {
             self.warn_about_manager_key().await?;
         }
 
-        let backup_keys = [];
         sources
-            .store(self.machine, &mut self.baker, &backup_keys, self.prompt)
+            .store(
+                self.machine,
+                &mut self.baker,
+                &BackupKeys::default(),
+                self.prompt,
+            )
             .await
     }
 

@@ -28,6 +28,14 @@ pub(crate) struct KeySources {
     pub(crate) signer: Option<SignerChoice>,
 }
 
+/// The keys of the backup that is being recovered, if there is one.
+#[derive(Default)]
+pub(crate) struct BackupKeys {
+    pub(crate) enabled: Vec<PublicKeyHash>,
+    /// The baker's keys that stay disabled. They are stored only if an option supplies them.
+    pub(crate) disabled: Vec<PublicKeyHash>,
+}
+
 /// Why a key is wanted. The operator can skip any key that isn't active.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Need {
@@ -36,6 +44,8 @@ enum Need {
     Pending,
     /// The key appears only in the backup that is being recovered.
     InBackup,
+    /// The key stays disabled after the recovery.
+    Disabled,
 }
 
 impl KeySources {
@@ -48,7 +58,7 @@ impl KeySources {
         &self,
         machine: &Machine,
         baker: &mut Baker,
-        backup_keys: &[PublicKeyHash],
+        backup_keys: &BackupKeys,
         prompt: Prompt,
     ) -> Result<()> {
         let files = self
@@ -214,22 +224,28 @@ impl KeySources {
     }
 }
 
-fn wanted_keys(baker: &Baker, backup_keys: &[PublicKeyHash]) -> Vec<(PublicKeyHash, Need)> {
+fn wanted_keys(baker: &Baker, backup_keys: &BackupKeys) -> Vec<(PublicKeyHash, Need)> {
     let from_chain = baker.keys.iter().map(|key| match key.pending {
         Some(_) => (key.hash, Need::Pending),
         None => (key.hash, Need::Active),
     });
     let from_backup = backup_keys
+        .enabled
         .iter()
         .filter(|key| !baker.hashes().contains(key))
         .map(|key| (*key, Need::InBackup));
-    from_chain.chain(from_backup).collect()
+    let disabled = backup_keys
+        .disabled
+        .iter()
+        .map(|key| (*key, Need::Disabled));
+    from_chain.chain(from_backup).chain(disabled).collect()
 }
 
 /// Returns whether to continue without a key. Without a terminal, all optional keys are skipped.
 fn offer_to_skip(key: PublicKeyHash, need: Need) -> Result<bool> {
     let (question, reminder) = match need {
         Need::Active => return Ok(false),
+        Need::Disabled => return Ok(true),
         Need::Pending => (
             format!("{key} is not active yet. Add it now?"),
             format!("Run `quorate key add` before {key} activates."),

@@ -3,19 +3,28 @@
 use std::collections::BTreeSet;
 
 use node::exit::ExitError;
+use node::peers::invitation::JoiningNode;
 use rules::member::Fingerprint;
 use status::phrasing::join_with_and;
 use status::{NodeReport, Status};
 use tezos::PublicKeyHash;
 
 use crate::Result;
-use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::operations::key::check::{Readiness, report_readiness};
 use crate::operations::key::enrolled;
-use crate::operations::next_steps::show_health;
+use crate::operations::next_steps::{explain_withheld_keys, show_health};
 use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Prompt};
+
+/// Runs `quorate key send`, which also settles the role of a node that has joined without keys.
+pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
+    let status = machine.status().await?;
+    let plan = Plan::new(machine, &status).await?;
+    let confirmed_recipients = [];
+    carry_out(machine, plan, &confirmed_recipients, prompt).await?;
+    show_health(machine).await
+}
 
 /// Sends the missing keys, and then shows the cluster's health.
 pub(crate) async fn send_and_report(machine: &Machine, prompt: Prompt) -> Result<()> {
@@ -24,21 +33,33 @@ pub(crate) async fn send_and_report(machine: &Machine, prompt: Prompt) -> Result
     show_health(machine).await
 }
 
-/// Sends the other nodes the enabled keys that they lack. Asks first, unless the operator has
-/// already `confirmed` all recipients.
+/// Sends the other nodes the enabled keys that they lack, as a step of another command. Asks first,
+/// unless the operator has already `confirmed` all recipients.
 pub(crate) async fn send(
     machine: &Machine,
     confirmed: &[Fingerprint],
     prompt: Prompt,
 ) -> Result<()> {
-    let node = machine.admin_client()?;
     let status = machine.status().await?;
-    let enabled = enrolled::enabled(machine).await?;
+    let mut plan = Plan::new(machine, &status).await?;
+    if let Some(invitation) = machine.admin_client()?.invitation().await? {
+        plan.withhold_from_unknown_roles(&invitation.guests);
+    }
+    carry_out(machine, plan, confirmed, prompt).await
+}
+
+async fn carry_out(
+    machine: &Machine,
+    plan: Plan<'_>,
+    confirmed: &[Fingerprint],
+    prompt: Prompt,
+) -> Result<()> {
+    let node = machine.admin_client()?;
     let Plan {
         recipients,
         keys,
         mut failures,
-    } = Plan::new(&node, &status, enabled).await?;
+    } = plan;
 
     if !recipients.is_empty() {
         if machine.config()?.keystores.is_empty() {
@@ -89,11 +110,9 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     /// Asks every node which keys it lacks, and prints the missing keys that can't be sent.
-    async fn new(
-        node: &AdminClient,
-        status: &'a Status,
-        enabled: Vec<PublicKeyHash>,
-    ) -> Result<Self> {
+    async fn new(machine: &Machine, status: &'a Status) -> Result<Self> {
+        let node = &machine.admin_client()?;
+        let enabled = enrolled::enabled(machine).await?;
         let _progress = Progress::start("Checking the keys on each node");
         let (threshold_keys, full_keys): (Vec<_>, Vec<_>) = enabled
             .into_iter()
@@ -149,5 +168,20 @@ impl<'a> Plan<'a> {
             }
         }
         Ok(plan)
+    }
+
+    /// Keeps a repeated script from sending the keys that an invitation has held back.
+    fn withhold_from_unknown_roles(&mut self, guests: &[JoiningNode]) {
+        let is_undecided = |node: &mut &NodeReport| {
+            let has_keys = node.can_sign.values().any(|can_sign| *can_sign);
+            let joined_without_keys = guests
+                .iter()
+                .any(|guest| guest.is_role_unknown && guest.member.fingerprint == node.fingerprint);
+            joined_without_keys && !has_keys
+        };
+
+        for node in self.recipients.extract_if(.., is_undecided) {
+            self.failures.push(explain_withheld_keys(&node.name));
+        }
     }
 }

@@ -18,7 +18,7 @@ use status::phrasing::{join_with_and, join_with_or};
 use status::{Status, manual};
 use tezos::PublicKeyHash;
 
-use super::restore::{describe_age, restore};
+use super::restore::{describe_age, explain_disabled_keys, restore};
 use crate::Result;
 use crate::activation::{Clearance, EntryPoint, Preflight};
 use crate::local::machine::Machine;
@@ -28,6 +28,7 @@ use crate::operations::key::enrolled;
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
+use crate::operations::onboarding::secrets::BackupKeys;
 use crate::operations::{downgrade, next_steps, with_progress};
 use crate::recovery::backups::{read, read_each};
 use crate::recovery::recovery_files;
@@ -82,11 +83,12 @@ pub(crate) async fn from_survivor(
             // The old cluster may have signed its distant levels, so the new one must close them
             // too.
             allows_far_ahead: true,
+            is_recovery: true,
             ..Intent::default()
         });
     check_peers_unreachable(machine).await?;
     let confirm = async || {
-        downgrade::note_if_irreversible(None, old.signature_modes(&keys));
+        downgrade::note_if_irreversible(None, old.signature_modes());
         Prompt::interactive_only().require(
             "\nRecovery creates a new cluster in which this node signs alone.\n\
              Are the other nodes lost for good?",
@@ -131,15 +133,32 @@ pub(crate) async fn from_backups(
         confirm_enabling_again(key, options.prompt)?;
     }
 
+    let disabled = old.disabled();
+    let is_new_or_stays_disabled = |hash: &PublicKeyHash| {
+        let current = reports.enrolled_key(*hash);
+        current.is_none_or(|key| key.is_placeholder() || (!key.enabled && disabled.contains(hash)))
+    };
     let intent = Intent {
         resume: Resume::OnPurpose,
-        // A new cluster inherits every watermark, but a backup must not block an enrolled key.
-        allows_far_ahead: old.keys.keys().all(|key| reports.enrolled(*key).is_none()),
+        // A new cluster inherits every watermark, but a backup must not block a key that is in use.
+        allows_far_ahead: old.keys.keys().all(is_new_or_stays_disabled),
+        is_recovery: true,
         ..Intent::default()
     };
     let mut preflight = prepare(machine, old, octez_node, options.prompt)
         .await?
         .with_intent(intent);
+
+    // A disabled key needs no secret, and may well be in use elsewhere.
+    let backup_keys = BackupKeys {
+        enabled: old.enabled(),
+        disabled: baker
+            .keys
+            .extract_if(.., |key| disabled.contains(&key.hash))
+            .map(|key| key.hash)
+            .filter(|hash| old.keys.get(hash).is_some_and(|key| !key.shared))
+            .collect(),
+    };
 
     // If the backup predates a key rotation, a cluster that is still running has only the baker's
     // current key.
@@ -165,12 +184,12 @@ pub(crate) async fn from_backups(
     }
     options
         .sources
-        .store(machine, &mut baker, &old.enabled(), options.prompt)
+        .store(machine, &mut baker, &backup_keys, options.prompt)
         .await?;
 
-    output::paragraph(&format!("\nRecovering {}.", join_with_and(old.enabled())));
+    output::paragraph(&format!("\nRecovering {}.", join_with_and(old.keys.keys())));
     output::eprint(&describe_age(old));
-    downgrade::note_if_irreversible(Some(&reports), old.signature_modes(&keys));
+    downgrade::note_if_irreversible(Some(&reports), old.signature_modes());
 
     let confirm = async || confirm_old_nodes_stopped(options.prompt);
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
@@ -212,15 +231,6 @@ pub(crate) fn needs_backup() -> ExitError {
              If you have no backup either, see {}.",
             manual::page("recovery")
         ),
-    )
-}
-
-/// Returns the error for a finished recovery that had only disabled keys to work with.
-pub(crate) fn nothing_was_enabled() -> ExitError {
-    ExitError::new(
-        Exit::Config,
-        "the recovered cluster has no key, because none was enabled in the old one. Make sure \
-         that no other signer is using your key, and then run: quorate setup",
     )
 }
 
@@ -272,7 +282,7 @@ async fn prepare(
 ) -> Result<Preflight> {
     check_no_threshold_key(old)?;
     old.check_quorum_lost()?;
-    if let Err(error) = old.enrollments(first_levels(octez_node).await?) {
+    if let Err(error) = old.recovered_keys(first_levels(octez_node).await?) {
         return Err(ExitError::failed(format!(
             "{UNCHANGED} These keys need a manual recovery with `quorate cluster recover` (see \
              {}):\n{error}",
@@ -312,21 +322,9 @@ async fn finish(
         forget(&node, Some(&config.peers_address), Prompt::AssumeYes).await?;
     }
 
-    // An archived recovery can't be resumed, so nothing may fail between that and the warnings.
-    let reports = node.keys().await?;
-    recovery_files::archive(machine)?;
-
     output::note("");
-    for key in old
-        .keys
-        .keys()
-        .filter(|key| reports.enrolled(**key).is_none())
-    {
-        output::danger(&format!(
-            "{key} was disabled, so it was not recovered, and neither was its safety stop. Remove \
-             it from your scripts, and enroll it again only if no other signer is using it."
-        ));
-    }
+    explain_disabled_keys(&node, old).await?;
+    recovery_files::archive(machine)?;
 
     let keys = enrolled::enabled(machine).await?;
     next_steps::finish_enrollment(machine, octez_node, &keys).await?;

@@ -3,12 +3,14 @@
 use node::admin::KeyReports;
 use node::config::Config;
 use node::octez_node::OctezNode;
+use rules::change::recovery::RecoveredKey;
 use rules::change::{Intent, Resume};
-use rules::command::{Enrollment, OperatorCommand};
 use status::phrasing::join_with_and;
 use tezos::{ChainId, Level};
 
-use super::restore::{check_new_cluster, describe, describe_age, enrollments, restore};
+use super::restore::{
+    check_new_cluster, describe, describe_age, explain_disabled_keys, key_commands, restore,
+};
 use super::threshold;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::AdminClient;
@@ -40,21 +42,18 @@ impl ManualRecovery {
         let mut preflight = Preflight::new(config, EntryPoint::ManualRecovery, self.prompt)?
             .with_intent(Intent {
                 resume: self.resume(&reports),
+                is_recovery: true,
                 ..self.intent
             })
             .with_octez_nodes(&self.octez_nodes)
             .recovering(&self.old);
         preflight.check_other_clusters(&keys).await?;
 
-        let mut planned = enrollments(&self.old, &reports, self.first_levels().await?)?;
-        planned.retain(|enrollment| keys.contains(&enrollment.public_key.hash()));
-        let commands: Vec<_> = planned
-            .iter()
-            .map(|enrollment| OperatorCommand::Enroll(Box::new(enrollment.clone())))
-            .collect();
+        let planned = self.old.recovered_keys(self.first_levels().await?)?;
+        let commands = key_commands(&planned, &reports);
         let confirm = async || {
-            self.show_plan(&planned);
-            downgrade::note_if_irreversible(Some(&reports), self.old.signature_modes(&keys));
+            self.show_plan(&planned, &reports);
+            downgrade::note_if_irreversible(Some(&reports), self.old.signature_modes());
             self.confirm_old_nodes_stopped()
         };
         let clearance = preflight
@@ -63,7 +62,9 @@ impl ManualRecovery {
 
         // Read the head again, as the old nodes may have been signing until the operator answered.
         let first_levels = self.first_levels().await?;
-        restore(config, node, &self.old, first_levels, &clearance).await
+        let results = restore(config, node, &self.old, first_levels, &clearance).await?;
+        explain_disabled_keys(node, &self.old).await?;
+        Ok(results)
     }
 
     /// A recovery also imports the chain head, which is newer every time. Only the backups can tell
@@ -80,15 +81,14 @@ impl ManualRecovery {
         self.intent.resume
     }
 
-    fn show_plan(&self, enrollments: &[Enrollment]) {
-        for (hash, key) in &self.old.keys {
-            if !key.enrolled.enabled {
-                output::paragraph(&format!("{hash} was disabled, and will not be enrolled."));
+    fn show_plan(&self, keys: &[RecoveredKey], reports: &KeyReports) {
+        for key in keys {
+            if !key
+                .commands(reports.enrolled_key(key.hash()).as_ref())
+                .is_empty()
+            {
+                output::line(&describe(key, reports));
             }
-        }
-
-        for enrollment in enrollments {
-            output::line(&describe(enrollment));
         }
         output::print(&describe_age(&self.old));
     }

@@ -4,16 +4,18 @@
 //! covers the clusters that it had replaced. `FirstLevels` determines the level at which each key
 //! resumes signing.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use node::admin::{KeyReports, check_deterministic_keystores};
 use node::config::Config;
 use node::exit::ExitError;
 use raft_store::replica::system_clock;
-use rules::command::{Enrollment, OperatorCommand};
+use rules::change::recovery::RecoveredKey;
+use rules::command::OperatorCommand;
 use rules::state::{Chains, SignatureMode};
-use status::Status;
 use status::phrasing::duration;
+use status::{Status, manual};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::threshold;
@@ -21,7 +23,7 @@ use crate::Result;
 use crate::activation::Clearance;
 use crate::local::AdminClient;
 use crate::recovery::{FirstLevels, OldCluster};
-use crate::ui::{Progress, Text};
+use crate::ui::{Progress, Text, output};
 
 /// Records the old cluster as lost, and enrolls its keys. Returns a line describing the result for
 /// each key.
@@ -34,13 +36,13 @@ pub(super) async fn restore(
 ) -> Result<Vec<String>> {
     let _progress = Progress::start("Enrolling the keys");
     let reports = node.keys().await?;
-    let mut enrollments = enrollments(old, &reports, first_levels.clone())?;
-    for enrollment in &mut enrollments {
-        prepare_signature_mode(node, &reports, enrollment).await?;
+    let mut keys = old.recovered_keys(first_levels.clone())?;
+    for key in &mut keys {
+        prepare_signature_mode(node, &reports, key).await?;
     }
 
     // These are committed with the first `LostCluster` command below.
-    let mut signed = watermarks_for_enabled_keys(old, &reports, &first_levels)?;
+    let mut signed = watermarks_for_enrolled_keys(old, &reports, &first_levels)?;
     threshold::restore_records(config, node, old).await?;
 
     // The new nodes must look for the old ones before they sign. This can't be undone, so no check
@@ -54,51 +56,41 @@ pub(super) async fn restore(
         });
     }
 
-    let mut results = Vec::new();
-    let enabled = reports.enabled();
-    for enrollment in enrollments {
-        let hash = enrollment.public_key.hash();
-        if enabled.contains(&hash) {
-            results.push(format!(
-                "{hash} is already enrolled, and keeps its first level; its watermarks now cover \
-                 the old cluster's"
-            ));
-            continue;
-        }
-
-        results.push(format!("enrolled: {}", describe(&enrollment)));
-        commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
-    }
+    commands.extend(key_commands(&keys, &reports));
 
     clearance.commit(node, commands).await?;
     // The names only improve messages, and a node up to version 0.8.0 doesn't accept them.
     node.name_old_nodes(&old.names).await.ok();
-    Ok(results)
+    Ok(keys
+        .iter()
+        .map(|key| describe_result(key, &reports))
+        .collect())
 }
 
-/// Returns the old cluster's enrollments, adapted to any keys that the new one already knows.
-pub(super) fn enrollments(
-    old: &OldCluster,
-    reports: &KeyReports,
-    first_levels: FirstLevels,
-) -> Result<Vec<Enrollment>> {
-    let mut enrollments = old.enrollments(first_levels)?;
-    for enrollment in &mut enrollments {
-        if let Some(enrolled) = reports.enrolled(enrollment.public_key.hash()) {
-            enrollment.generation = enrolled.generation;
-            let chains = &mut enrollment.policy.chains;
-            *chains = chains.no_lower_than(&enrolled.policy.chains);
+/// Returns the commands that the new cluster still needs for these keys.
+///
+/// The placeholders come first, because until a disabled key is enrolled, a script could enroll it
+/// as a new one. The keys that can sign come last, so a recovery that signs has forgotten no stop.
+pub(super) fn key_commands(keys: &[RecoveredKey], reports: &KeyReports) -> Vec<OperatorCommand> {
+    let mut steps = Vec::new();
+    for key in keys {
+        let commands = key.commands(reports.enrolled_key(key.hash()).as_ref());
+        for (position, command) in commands.into_iter().enumerate() {
+            steps.push(((key.enabled, position), command));
         }
     }
-    Ok(enrollments)
+
+    steps.sort_by_key(|(order, _)| *order);
+    steps.into_iter().map(|(_, command)| command).collect()
 }
 
 /// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.
 async fn prepare_signature_mode(
     node: &AdminClient,
     reports: &KeyReports,
-    enrollment: &mut Enrollment,
+    key: &mut RecoveredKey,
 ) -> Result<()> {
+    let enrollment = &mut key.enrollment;
     match enrollment.policy.signatures {
         // A recovery must not wait for an upgrade.
         SignatureMode::Auto if !reports.auto_signatures_available => {
@@ -109,28 +101,43 @@ async fn prepare_signature_mode(
             let hash = enrollment.public_key.hash();
             let statuses = node.key_status(&[hash]).await?;
             let cluster = node.status().await?;
-            check_deterministic_keystores(hash, &statuses, |id| cluster.node_name(id))
-                .map_err(ExitError::failed)?;
+            match check_deterministic_keystores(hash, &statuses, |id| cluster.node_name(id)) {
+                Ok(()) => {}
+                Err(error) if key.enabled => return Err(ExitError::failed(error)),
+                // A disabled key must not hold up the others.
+                Err(_) => enrollment.policy.signatures = SignatureMode::Recorded,
+            }
         }
         SignatureMode::Auto | SignatureMode::Recorded => {}
     }
     Ok(())
 }
 
-/// A key that is already enabled here isn't enrolled again, so its watermarks must be raised
-/// separately. Returns the level to raise them to on each chain.
-fn watermarks_for_enabled_keys(
+/// A key that the new cluster already has isn't always enrolled again, so its watermarks must be
+/// raised separately. Returns the level to raise them to on each chain.
+fn watermarks_for_enrolled_keys(
     old: &OldCluster,
     reports: &KeyReports,
     first_levels: &FirstLevels,
 ) -> Result<Vec<(PublicKeyHash, ChainId, Level)>> {
     let mut signed = Vec::new();
-    for hash in old.keys.keys().copied() {
-        if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
-            first_levels.check_enrolled_key(hash, &key.policy.chains)?;
-            for (chain, level) in old.watermarks(hash, &key.policy.chains, &first_levels.heads) {
-                signed.push((hash, chain, level));
+    for (&hash, old_key) in &old.keys {
+        let Some(key) = reports.enrolled_key(hash) else {
+            continue;
+        };
+
+        let heads = match (key.is_stopped(), old_key.was_enabled()) {
+            // This key is enrolled again.
+            (true, true) => continue,
+            // Another signer may be using it, so the current level says nothing about either cluster.
+            (true, false) => &BTreeMap::new(),
+            (false, _) => {
+                first_levels.check_enrolled_key(hash, &key.policy.chains)?;
+                &first_levels.heads
             }
+        };
+        for (chain, level) in old.watermarks(hash, &key.policy.chains, heads) {
+            signed.push((hash, chain, level));
         }
     }
     Ok(signed)
@@ -176,9 +183,65 @@ pub(super) fn describe_age(old: &OldCluster) -> Text {
     ))
 }
 
-pub(super) fn describe(enrollment: &Enrollment) -> String {
-    let hash = enrollment.public_key.hash();
-    match &enrollment.policy.chains {
+/// Says what has become of each key that was disabled, and how to enable it.
+pub(super) async fn explain_disabled_keys(node: &AdminClient, old: &OldCluster) -> Result<()> {
+    let reports = node.keys().await?;
+    let enabled = reports.enabled();
+
+    for key in old.disabled() {
+        if enabled.contains(&key) {
+            output::danger(&format!(
+                "{key} was disabled in the old cluster, but is enabled in this one. Unless you \
+                 meant to enable it, run `quorate key disable {key}`"
+            ));
+            continue;
+        }
+
+        let enable = format!("`quorate key enable {key}`");
+        let steps = if old.keys.get(&key).is_some_and(|key| key.shared) {
+            format!(
+                "give each node a share from a new split, keeping the full key offline (see {}), \
+                 and run {enable}",
+                manual::section("threshold-signing", "Recover from quorum loss")
+            )
+        } else if reports.is_loaded(key) {
+            format!("run {enable} and `quorate key send`")
+        } else {
+            format!(
+                "run `quorate key import` or connect its keystore, and run {enable} and `quorate key send`"
+            )
+        };
+        output::paragraph(&format!(
+            "{key} stays disabled, as it was in the old cluster. If you need it, first make sure \
+             that every other signer is off for good. Then {steps}."
+        ));
+    }
+    Ok(())
+}
+
+/// Describes what the recovery has done with a key. `reports` are from before it.
+fn describe_result(key: &RecoveredKey, reports: &KeyReports) -> String {
+    let hash = key.hash();
+    if key.commands(reports.enrolled_key(hash).as_ref()).is_empty() {
+        return format!(
+            "{hash} is already enrolled, and keeps its first level; its watermarks now cover the \
+             old cluster's"
+        );
+    }
+    format!("enrolled: {}", describe(key, reports))
+}
+
+pub(super) fn describe(key: &RecoveredKey, reports: &KeyReports) -> String {
+    let hash = key.hash();
+    if !key.enabled {
+        return format!("{hash} stays disabled, and keeps its watermarks");
+    }
+
+    let mut chains = key.enrollment.policy.chains.clone();
+    if let Some(enrolled) = reports.enrolled(hash) {
+        chains = chains.no_lower_than(&enrolled.policy.chains);
+    }
+    match chains {
         Chains::Any { first_level } => {
             format!("{hash} signs on any chain from level {first_level}")
         }

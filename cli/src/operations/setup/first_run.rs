@@ -1,7 +1,6 @@
 //! Asks the opening questions on a new machine, and writes its `node.toml`.
 
-use std::collections::BTreeMap;
-
+use node::config::EqualSettings;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 
@@ -52,9 +51,11 @@ pub(super) async fn configure(machine: &Machine, setup: &Setup) -> Result<Option
         name: &name,
         address,
         octez_node: Some(&octez_node),
-        heartbeat_url: ping_url.as_ref(),
-        baker: baker.as_ref().map(|baker| baker.address),
-        times: &BTreeMap::new(),
+        cluster: &EqualSettings {
+            heartbeat_url: ping_url,
+            baker: baker.as_ref().map(|baker| baker.address),
+            ..EqualSettings::default()
+        },
     };
     config.write(machine)?;
     Ok(baker.map(|baker| Answers { octez_node, baker }))

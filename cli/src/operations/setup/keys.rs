@@ -55,9 +55,6 @@ pub(super) async fn enroll_or_defer<'a>(
     let status = machine.admin_client()?.status().await?;
     match &old_cluster {
         Some(old) if status.me.is_some() => check_new_cluster(&status, old)?,
-        None if setup.goal == Goal::Recovery && !status.old_nodes.is_empty() => {
-            return Err(guided::nothing_was_enabled());
-        }
         None if setup.goal == Goal::Recovery => return Err(guided::needs_backup()),
         Some(_) | None => {}
     }

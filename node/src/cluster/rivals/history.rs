@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::data_dir::DataDir;
+use raft_store::data_dir::{DataDir, layout};
 use raft_store::runtime::run_blocking;
 use rules::member::Member;
 use tezos::message::SignableMessage;
@@ -75,7 +75,7 @@ impl History {
         if let Some(bytes) = data_dir.last_signed() {
             match serde_json::from_slice(&bytes) {
                 Ok(saved) => history.merge(saved),
-                Err(_) => tracing::warn!(file = "last-signed.json", "ignoring a damaged file"),
+                Err(_) => tracing::warn!(file = layout::LAST_SIGNED, "ignoring a damaged file"),
             }
         }
         history

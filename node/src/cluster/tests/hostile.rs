@@ -130,9 +130,9 @@ fn an_invitation_cannot_inject_text_into_a_file() {
 
         let mut response: JoinResponse = inventor.generate(seed).unwrap();
         // The joining node takes only the settings whose names it knows.
-        response.times = Default::default();
+        response.inherited.times = Default::default();
         response.settings = Default::default();
-        response.heartbeat_url = Default::default();
+        response.inherited.heartbeat_url = Default::default();
         assert!(
             !serde_json::to_string(&response)
                 .unwrap()

@@ -100,8 +100,8 @@ fn the_longer_device_timeout_does_not_change_common_settings() {
         [1200, 600]
     );
     assert_eq!(
-        with("").unwrap().common_settings(),
-        parse("").unwrap().common_settings()
+        with("").unwrap().fingerprints(),
+        parse("").unwrap().fingerprints()
     );
     assert!(
         with("times.deadline_ms = 1500")

@@ -204,7 +204,6 @@ mod tests {
     use raft_store::disk;
 
     use super::*;
-    use crate::keys::threshold_keys;
 
     /// A store that trusted two authorized keys, and failed to save the revocation of one.
     struct FailedSave {
@@ -222,7 +221,9 @@ mod tests {
             let config = Config::parse(text, &dir.path().join("node.toml")).unwrap();
             fs::create_dir_all(&config.data_dir).unwrap();
 
-            let file = config.data_dir.join(threshold_keys::FILE);
+            let file = config
+                .data_dir
+                .join(raft_store::data_dir::layout::THRESHOLD_KEYS);
             let golden = include_str!("../tests/shared-keys-format-1.json");
             disk::write_atomically(&file, &[golden.as_bytes()]).unwrap();
             let revoked = ThresholdKeys::load(&config).unwrap();

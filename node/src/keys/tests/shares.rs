@@ -9,7 +9,7 @@ use tezos::Sharing;
 
 use super::*;
 use crate::keys::share_file::{self, ShareFile, ShareSecret};
-use crate::keys::threshold_keys::{self, ThresholdKeys};
+use crate::keys::threshold_keys::ThresholdKeys;
 
 /// A format 1 share that version 0.6.0 wrote, encrypted with [`PASSWORD`].
 const GOLDEN: &str = include_str!("format-1.share");
@@ -67,7 +67,9 @@ fn a_format_2_share_round_trips_and_rejects_an_altered_split_number() {
 fn format_1_records_load_unless_damaged() {
     let keys = TestKeys::new();
     let golden = include_str!("shared-keys-format-1.json");
-    let file = keys.key_dir().join(threshold_keys::FILE);
+    let file = keys
+        .key_dir()
+        .join(raft_store::data_dir::layout::THRESHOLD_KEYS);
     keys.write(&file, golden, 0o600);
 
     let records = ThresholdKeys::load_from_data_dir(&keys.key_dir()).unwrap();
@@ -280,7 +282,9 @@ fn storing_a_new_share_keeps_the_older_ones() {
 #[test]
 fn records_in_a_future_format_advise_reinstalling() {
     let keys = TestKeys::new();
-    let file = keys.key_dir().join(threshold_keys::FILE);
+    let file = keys
+        .key_dir()
+        .join(raft_store::data_dir::layout::THRESHOLD_KEYS);
     for (text, is_newer) in [(r#"{"format":99}"#, true), (r#"{"format":0}"#, false)] {
         keys.write(&file, text, 0o600);
         let error = ThresholdKeys::load_from_data_dir(&keys.key_dir()).unwrap_err();

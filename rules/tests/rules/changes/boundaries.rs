@@ -3,7 +3,7 @@
 
 use rules::change::{
     ChainView, Effect, Evidence, Head, Intent, Objection, Resume, Sighting, Stop, StopRecord,
-    first_open_level, rehearse, review,
+    first_open_level, handover, rehearse, review,
 };
 use rules::command::{Advance, Edit, Enrollment, OperatorCommand};
 use rules::state::Chains;
@@ -22,11 +22,25 @@ pub(super) fn chain_at(head: u32, attested: Option<u32>) -> Evidence {
             .map(|at| (hash(), level_round(at, 0)))
             .into_iter()
             .collect(),
+        handed_over: attested.map(|at| (hash(), level(at))).into_iter().collect(),
     };
     Evidence {
         chains: [(CHAIN, view)].into(),
+        stops: [(hash(), disabled_by(Stop::Operator))].into(),
         ..Evidence::default()
     }
+}
+
+/// Returns the record of a command that disabled the key at generation 2.
+pub(super) fn disabled_by(stop: Stop) -> StopRecord {
+    let cluster = cluster_on(listed(&[(CHAIN, 10)]));
+    let mut record = StopRecord::default();
+    record.note_command(
+        &cluster.state.keys[&hash()],
+        &disable(1),
+        stop == Stop::KeysFile,
+    );
+    record
 }
 
 /// Returns the record of an alarm at level 200, which disabled the key at generation 2.
@@ -48,14 +62,14 @@ fn intent(resume: Resume) -> Intent {
     }
 }
 
-fn disable(generation: u64) -> OperatorCommand {
+pub(super) fn disable(generation: u64) -> OperatorCommand {
     OperatorCommand::Disable {
         key: hash(),
         generation,
     }
 }
 
-fn enable(generation: u64) -> OperatorCommand {
+pub(super) fn enable(generation: u64) -> OperatorCommand {
     OperatorCommand::Enable {
         key: hash(),
         generation,
@@ -131,16 +145,67 @@ fn a_handover_needs_newer_watermarks_and_ten_quiet_levels_r49() {
 }
 
 #[test]
+fn a_handover_needs_another_signers_attestation_near_the_import_r49() {
+    for (imported, attested, is_confirmed) in [
+        (101, None, false),
+        (101, Some(100), false),
+        (130, Some(101), true),
+        (131, Some(101), false),
+    ] {
+        let effect = enrolling_with_watermarks_at(imported);
+        let objections = review(
+            &effect,
+            intent(Resume::InHandover),
+            &chain_at(500, attested),
+        );
+        let expected = (!is_confirmed).then_some(Objection::UnconfirmedHandover);
+        assert_eq!(objections, expected.as_slice(), "{imported}, {attested:?}");
+    }
+}
+
+#[test]
+fn a_handover_needs_no_evidence_without_an_octez_node_r49() {
+    let effect = enrolling_with_watermarks_at(101);
+    let mut evidence = chain_at(500, None);
+    evidence.chains.clear();
+
+    assert!(handover::is_unverifiable(&effect, &evidence));
+    assert_eq!(review(&effect, intent(Resume::InHandover), &evidence), []);
+}
+
+#[test]
+fn a_level_in_a_stop_record_is_refused_unless_the_chain_disproves_it_r49() {
+    let effect = effect_of(&stopped_cluster(), enable(2));
+
+    for (head, is_allowed) in [
+        (Head::Unknown, false),
+        (Head::Current(level(100)), false),
+        (Head::Current(level(99)), true),
+    ] {
+        let evidence = Evidence {
+            chains: [(
+                CHAIN,
+                ChainView {
+                    head,
+                    ..ChainView::default()
+                },
+            )]
+            .into(),
+            stops: [(hash(), alarm())].into(),
+            ..Evidence::default()
+        };
+        let objections = review(&effect, intent(Resume::OnPurpose), &evidence);
+        assert_eq!(objections.is_empty(), is_allowed, "{head:?}");
+    }
+}
+
+#[test]
 fn a_stop_by_a_keys_file_holds_only_while_another_signer_uses_the_key_r49() {
     let mut evidence = Evidence {
         claimed_elsewhere: [hash()].into(),
         ..Evidence::default()
     };
-    evidence
-        .stops
-        .entry(hash())
-        .or_default()
-        .note_command(&disable(1), true);
+    evidence.stops.insert(hash(), disabled_by(Stop::KeysFile));
     let review_import = |imported| {
         review(
             &enrolling_with_watermarks_at(imported),
@@ -241,7 +306,7 @@ fn disabling_again_clears_the_alarm_but_keeps_the_stop_r49() {
     assert!(evidence.has_alarm(hash()));
 
     let record = evidence.stops.get_mut(&hash()).unwrap();
-    record.note_command(&disable(2), false);
+    record.note_command(&cluster.state.keys[&hash()], &disable(2), false);
     assert_eq!(
         record.stop(&cluster.state.keys[&hash()]),
         Some(Stop::OtherSigner)
@@ -251,10 +316,10 @@ fn disabling_again_clears_the_alarm_but_keeps_the_stop_r49() {
 
 #[test]
 fn an_edit_does_not_change_why_a_key_is_disabled_r49() {
-    for (is_from_keys_file, expected) in [(true, Stop::KeysFile), (false, Stop::Operator)] {
+    for expected in [Stop::KeysFile, Stop::Operator] {
         let mut cluster = stopped_cluster();
-        let mut record = StopRecord::default();
-        record.note_command(&disable(1), is_from_keys_file);
+        let mut record = disabled_by(expected);
+        let before = cluster.state.keys[&hash()].clone();
 
         let edit = OperatorCommand::Edit {
             key: hash(),
@@ -262,7 +327,7 @@ fn an_edit_does_not_change_why_a_key_is_disabled_r49() {
             edit: Box::default(),
         };
         cluster.command(edit.clone());
-        record.note_command(&edit, true);
+        record.note_command(&before, &edit, true);
         assert_eq!(record.stop(&cluster.state.keys[&hash()]), Some(expected));
     }
 }

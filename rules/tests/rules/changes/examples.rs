@@ -2,13 +2,18 @@
 //! nodes exchange.
 
 use rules::ClusterId;
+use rules::change::handover::is_newer_watermark;
 use rules::change::{
     ChainView, Effect, Evidence, Head, Intent, Objection, Resume, Sighting, Stop, StopRecord,
-    is_newer_watermark, rehearse, review,
+    rehearse, review,
 };
 use rules::command::{Edit, OperatorCommand};
-use rules::state::{Chains, SignatureMode};
-use tezos::Kind;
+use rules::policy::{
+    FencingRequest, PolicyDecision, PossessionRequest, Requester, allow_fencing_order,
+    allow_possession,
+};
+use rules::state::{Chains, EnrolledKey, SignatureMode, State};
+use tezos::{Curve, Kind, SecretKey};
 
 use crate::requests::{
     CHAIN, Cluster, OTHER_CHAIN, enrollment_with, hash, level, level_round, listed,
@@ -88,6 +93,7 @@ fn closing_only_attestations_does_not_cover_another_signers_levels_r49() {
     let view = ChainView {
         head: Head::Current(level(151)),
         attested: [(hash(), level_round(150, 0))].into(),
+        ..ChainView::default()
     };
     let evidence = Evidence {
         chains: [(CHAIN, view)].into(),
@@ -125,7 +131,7 @@ fn closing_only_attestations_does_not_cover_another_signers_levels_r49() {
 
 #[test]
 fn an_outdated_record_does_not_bring_back_a_cleared_alarm_r49() {
-    let mut cluster = cluster_on(listed(&[(CHAIN, 10)]));
+    let mut cluster = cluster_on(listed(&[(CHAIN, 50)]));
     let sighting = Sighting {
         position: level_round(20, 0),
         kind: Kind::Preattestation,
@@ -149,6 +155,43 @@ fn an_outdated_record_does_not_bring_back_a_cleared_alarm_r49() {
     record.merge(outdated);
     assert_eq!(
         record.stop(&cluster.state.keys[&hash()]),
-        Some(Stop::Operator)
+        Some(Stop::Unknown)
     );
+}
+
+#[test]
+fn a_placeholder_signs_not_even_a_proof_or_a_fencing_order_r49() {
+    let public_key = SecretKey::generate(Curve::Bls12_381)
+        .unwrap()
+        .public_key()
+        .clone();
+    let key = public_key.hash();
+    let cluster = ClusterId::default();
+    let mut state = State::default();
+    state.lost_clusters.entry(cluster).or_default();
+
+    let usual = enrollment_with(|_| {}).policy;
+    for (policy, is_placeholder) in [(usual.to_placeholder(&public_key), true), (usual, false)] {
+        let enrolled = EnrolledKey {
+            enabled: true,
+            ..EnrolledKey::new(public_key.clone(), policy, 0)
+        };
+        state.keys.insert(key, enrolled);
+        let proof = PossessionRequest {
+            key,
+            bls_pk: None,
+            requester: Requester::Operator,
+            authorized_only: false,
+        };
+
+        for decision in [
+            allow_possession(&state, &proof),
+            allow_fencing_order(&state, &FencingRequest { key, cluster }),
+        ] {
+            assert_eq!(
+                matches!(decision, PolicyDecision::Refused(_)),
+                is_placeholder
+            );
+        }
+    }
 }

@@ -64,19 +64,20 @@ fn only_a_resuming_key_gets_a_new_observation_period_r49() {
 }
 
 #[test]
-fn a_first_level_for_any_chain_passes_a_sighting_unless_other_chains_use_it_r49() {
+fn a_first_level_for_any_chain_follows_only_the_head_unless_other_chains_use_it_r49() {
     let wanted = Chains::Any {
         first_level: level(10),
     };
     let mut evidence = chain_at(100, None);
     evidence.stops.insert(hash(), alarm());
 
-    for (chain, expected) in [(CHAIN, 201), (OTHER_CHAIN, 10)] {
+    for (chain, expected) in [(CHAIN, 130), (OTHER_CHAIN, 10)] {
         let mut cluster = cluster_on(wanted.clone());
         cluster.advance(Advance {
             chain,
             ..block(level_round(20, 0), message(1))
         });
+        cluster.disable();
 
         let key = cluster.state.keys.get(&hash());
         let chains = safe_first_levels(hash(), key, &wanted, true, &evidence);

@@ -2,7 +2,8 @@
 
 use rules::change::{Resume, Stop};
 
-use super::world::{Command, START, Step, World};
+use super::steps::{Command, Step};
+use super::world::{START, World};
 use crate::requests::CHAIN;
 
 #[derive(Debug, PartialEq)]
@@ -17,6 +18,11 @@ pub(super) enum Violation {
     ClosedFarAhead,
     ObservationSkipped,
     CorrectCommandRefused,
+    StoppedKeySigns,
+    /// `key enable` has succeeded, but the key is still stopped.
+    EnabledInVain,
+    /// A repeated recovery has left a placeholder, or has changed any other key.
+    WrongRecovery,
 }
 
 pub(super) fn check(
@@ -32,8 +38,15 @@ pub(super) fn check(
     if has_fallen_watermark(before, after) {
         return Err(Violation::WatermarkFell);
     }
+    if after.stop.is_some() && after.can_attest(after.head + 50) {
+        return Err(Violation::StoppedKeySigns);
+    }
 
     match step {
+        Step::Command(Command::RepeatRecovery) => check_repeated_recovery(before, after),
+        Step::Command(Command::Enable) if is_accepted && !after.is_enabled() => {
+            Err(Violation::EnabledInVain)
+        }
         Step::Command(command) if is_accepted => {
             check_opened_levels(before, command, after)?;
             check_resumption(before, command, after)?;
@@ -44,6 +57,15 @@ pub(super) fn check(
         }
         _ => Ok(()),
     }
+}
+
+fn check_repeated_recovery(before: &World, after: &World) -> Result<(), Violation> {
+    let is_correct = if before.can_finish_recovery() {
+        !after.is_enabled() && !after.can_finish_recovery()
+    } else {
+        before.key() == after.key()
+    };
+    is_correct.then_some(()).ok_or(Violation::WrongRecovery)
 }
 
 fn has_fallen_watermark(before: &World, after: &World) -> bool {
@@ -83,6 +105,11 @@ fn check_resumption(before: &World, command: Command, after: &World) -> Result<(
         return Ok(());
     };
 
+    let command = if command == Command::ImportBakerFile {
+        Command::Migrate(before.head)
+    } else {
+        command
+    };
     let is_allowed = match (stop, command) {
         _ if command.intent().resume == Resume::OnPurpose => true,
         (Stop::KeysFile, Command::Migrate(level)) if level > highest_watermark(before) => {
@@ -90,7 +117,11 @@ fn check_resumption(before: &World, command: Command, after: &World) -> Result<(
         }
         (Stop::KeysFile, _) => true,
         (Stop::Operator, Command::Migrate(level)) => {
-            level > highest_watermark(before) && !other_seems_active(before)
+            let was_used_elsewhere = before.other_signed > highest_watermark(before);
+            was_used_elsewhere
+                && before.has_octez_node
+                && level > highest_watermark(before)
+                && !other_seems_active(before)
         }
         _ => false,
     };
@@ -129,6 +160,7 @@ fn must_be_accepted(world: &World, command: Command) -> bool {
     match (command, world.stop) {
         // A gapless migration.
         _ if world.key().is_none() => has_final_watermarks,
+        (Command::Enable, _) if world.key().unwrap().is_placeholder() => false,
         (Command::Enable | Command::Disable, _) => true,
         // The key wouldn't be able to sign anyway.
         _ if is_mistyped => false,
@@ -136,6 +168,7 @@ fn must_be_accepted(world: &World, command: Command) -> bool {
         // A handover, unless the operator has closed the other signer's levels beforehand.
         (Command::Migrate(level), Some((Stop::Operator, stopped_at))) => {
             has_final_watermarks
+                && world.has_octez_node
                 && level > stopped_at
                 && level > highest_watermark(world)
                 && first_level(world) <= Some(stopped_at + 30)

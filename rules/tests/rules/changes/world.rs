@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::slice;
 
-use rules::change::{
-    self, ChainView, Evidence, Head, Intent, Resume, Sighting, Stop, StopRecord, plan,
+use rules::change::recovery::RecoveredKey;
+use rules::change::{self, ChainView, Evidence, Head, Intent, Sighting, Stop, StopRecord, plan};
+use rules::command::{
+    Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, Proposal,
 };
-use rules::command::{Action, Advance, ApplyOutcome, Edit, Enrollment, OperatorCommand, Proposal};
 use rules::state::{Chains, EnrolledKey, Policy, State};
 use tezos::Kind;
 
 use super::Removed;
+use super::steps::{Command, Event, Step};
 use crate::requests::{
     CHAIN, OTHER_CHAIN, block, enrollment_with, hash, import, level, level_round, listed, message,
 };
@@ -20,52 +22,6 @@ pub(super) const START: u32 = 1000;
 
 /// A level with one digit too many.
 const MISTYPED: u32 = 10_000;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
-    Event(Event),
-    Command(Command),
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Event {
-    /// The cluster attests the next level, if it can.
-    Sign,
-    /// The other signer attests the next level, and the chain includes that attestation.
-    OtherSigns,
-    /// The chain monitor notices the other signer.
-    Detect,
-    /// This many levels pass.
-    Wait(u32),
-    /// The octez-node fails or recovers.
-    ToggleOctezNode,
-    /// Another cluster starts or stops claiming the key.
-    ToggleClaim,
-}
-
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Command {
-    /// `key enroll --watermarks`, with round 0 of this level.
-    Migrate(u32),
-    /// `key enroll --chain`, with this first level.
-    Enroll(u32),
-    /// `key enroll --override-stop`, from [`START`].
-    EnrollOnPurpose,
-    /// `key edit --chain`, with this first level.
-    SetChain(u32),
-    /// `key edit --chain`, leaving only another chain.
-    RemoveChain,
-    /// `key edit --kind block`.
-    RemoveKinds,
-    /// `key edit`, allowing every kind again, from an older CLI that runs no preflight check.
-    AddKindsUnchecked,
-    Apply {
-        enabled: bool,
-    },
-    Enable,
-    Disable,
-    Raise(u32),
-}
 
 #[derive(Clone)]
 pub(super) struct World {
@@ -82,6 +38,8 @@ pub(super) struct World {
     pub(super) stop: Option<(Stop, u32)>,
     /// The commands that have been tried with a level that was current at the time.
     earlier: BTreeSet<Command>,
+    /// The disabled key in the backup from which this cluster was recovered.
+    recovered: Option<RecoveredKey>,
     pub(super) trace: Vec<Step>,
 }
 
@@ -97,6 +55,7 @@ impl World {
             detected: None,
             stop: None,
             earlier: BTreeSet::new(),
+            recovered: None,
             trace: Vec::new(),
         }
     }
@@ -106,7 +65,7 @@ impl World {
     }
 
     pub(super) fn is_enabled(&self) -> bool {
-        self.key().is_some_and(|key| key.enabled)
+        self.key().is_some_and(|key| !key.is_stopped())
     }
 
     /// Returns the other signer's last level, if a command can see it on the chain.
@@ -116,7 +75,7 @@ impl World {
 
     /// Asks the state machine whether it would grant a new attestation for round 0 of a level.
     pub(super) fn can_attest(&self, at: u32) -> bool {
-        self.is_enabled() && attest(&mut self.state.clone(), at, 2)
+        self.key().is_some_and(|key| key.enabled) && attest(&mut self.state.clone(), at, 2)
     }
 
     /// Identifies the world, apart from the way in which it was reached.
@@ -130,6 +89,7 @@ impl World {
             self.is_claimed,
             self.other_signed,
             self.detected,
+            self.recovered.as_ref().map(|key| &key.enrollment),
         );
         let encoded =
             bincode::serde::encode_to_vec((key, &self.record, chain), bincode::config::standard());
@@ -148,12 +108,18 @@ impl World {
             Event::Wait(40),
             Event::ToggleOctezNode,
             Event::ToggleClaim,
+            Event::LoseRecord,
+            Event::Recover(1),
+            Event::Recover(2),
+            Event::Recover(3),
         ];
 
         let mut commands = self.earlier.clone();
         commands.extend(self.current_commands());
         commands.extend([
             Command::Migrate(MISTYPED),
+            Command::ImportBakerFile,
+            Command::RepeatRecovery,
             Command::EnrollOnPurpose,
             Command::SetChain(START),
             Command::SetChain(MISTYPED),
@@ -215,7 +181,54 @@ impl World {
             Event::Wait(levels) => self.head += levels,
             Event::ToggleOctezNode => self.has_octez_node = !self.has_octez_node,
             Event::ToggleClaim => self.is_claimed = !self.is_claimed,
+            Event::LoseRecord => self.lose_record(),
+            Event::Recover(command_count) => self.recover(command_count),
         }
+    }
+
+    fn lose_record(&mut self) {
+        self.record = StopRecord::default();
+        if let Some((stop, _)) = &mut self.stop {
+            *stop = Stop::Unknown;
+        }
+    }
+
+    fn recover(&mut self, command_count: usize) {
+        let Some(key) = self.key().cloned() else {
+            return;
+        };
+        // The preflight check refuses to enable a key beside another signer.
+        let enabled = self.is_enabled();
+        if enabled && self.visible_attestation().is_some() {
+            return;
+        }
+
+        let recovered = recovered_key(&key, self.head);
+        self.state = State::default();
+        self.lose_record();
+        let intent = Intent {
+            has_passed_preflight: enabled,
+            allows_far_ahead: enabled,
+            ..Intent::default()
+        };
+        let commands = recovered.commands(None);
+        assert!(
+            self.passes_review(&commands, intent, |_| false),
+            "{:?}",
+            self.trace
+        );
+
+        if command_count < commands.len() {
+            self.stop = Some((Stop::Unknown, self.head));
+        }
+        for command in commands.into_iter().take(command_count) {
+            self.commit_and_record(&command, intent);
+        }
+        self.recovered = (!enabled && !key.is_placeholder()).then_some(recovered);
+    }
+
+    pub(super) fn can_finish_recovery(&self) -> bool {
+        self.recovered.is_some() && self.key().is_some_and(EnrolledKey::is_placeholder)
     }
 
     fn detect(&mut self) {
@@ -223,10 +236,11 @@ impl World {
             position: level_round(self.other_signed, 0),
             kind: Kind::Attestation,
         };
-        let Some(key) = self.key().filter(|key| key.enabled) else {
+        let Some(key) = self.key().filter(|key| !key.is_stopped()) else {
             return;
         };
-        if key.watermark(CHAIN, sighting.kind) >= Some(sighting.position) {
+        let is_watched = key.policy.chains.first_level(CHAIN).is_some();
+        if !is_watched || key.watermark(CHAIN, sighting.kind) >= Some(sighting.position) {
             return;
         }
 
@@ -237,6 +251,7 @@ impl World {
             key: hash(),
             generation,
         });
+        self.commit(self.plan(Command::Raise(self.other_signed)).remove(0));
         self.detected = Some(self.other_signed);
         self.stop = Some((Stop::OtherSigner, self.head));
     }
@@ -257,14 +272,13 @@ impl World {
         for planned in plan {
             let node_agrees = self.passes_review(slice::from_ref(&planned), intent, removed);
             assert!(node_agrees, "refused partway through: {:?}", self.trace);
-            self.commit(planned.clone());
-            self.record.note_command(&planned, intent.is_from_keys_file);
+            self.commit_and_record(&planned, intent);
         }
 
         if self.is_enabled() {
             self.stop = None;
-        } else if matches!(self.stop, Some((Stop::OtherSigner, _))) {
-            // Only enabling the key ends the monitor's stop.
+        } else if matches!(self.stop, Some((Stop::OtherSigner | Stop::Unknown, _))) {
+            // Only enabling the key ends what may be the monitor's stop.
         } else if command == Command::Disable {
             self.stop = Some((Stop::Operator, self.head));
         } else if was_enabled {
@@ -282,6 +296,9 @@ impl World {
         let Ok(effects) = change::rehearse(&self.state, commands) else {
             return false;
         };
+        if !commands.iter().any(OperatorCommand::needs_review) {
+            return true;
+        }
 
         effects.iter().all(|effect| {
             let mut evidence = self.evidence();
@@ -299,6 +316,7 @@ impl World {
         let mut view = ChainView::default();
         if self.has_octez_node {
             view.head = Head::Current(level(self.head));
+            view.handed_over.insert(key, level(self.other_signed));
         }
         if let Some(attested) = self.visible_attestation() {
             view.attested.insert(key, level_round(attested, 0));
@@ -347,6 +365,11 @@ impl World {
                 _ => OperatorCommand::Enable { key, generation },
             },
             Command::Migrate(last) => enroll(last, vec![import(last, Some(0))]),
+            Command::ImportBakerFile => return self.plan(Command::Migrate(self.head)),
+            Command::RepeatRecovery => {
+                let recovered = self.recovered.iter();
+                return recovered.flat_map(|key| key.commands(self.key())).collect();
+            }
             Command::Enroll(first_level) => enroll(first_level, Vec::new()),
             Command::EnrollOnPurpose => enroll(START, Vec::new()),
             Command::SetChain(first_level) => edit(Some(listed(&[(CHAIN, first_level)])), None),
@@ -383,6 +406,15 @@ impl World {
         }
     }
 
+    fn commit_and_record(&mut self, command: &OperatorCommand, intent: Intent) {
+        let before = self.key().cloned();
+        self.commit(command.clone());
+        if let Some(before) = before {
+            self.record
+                .note_command(&before, command, intent.is_from_keys_file);
+        }
+    }
+
     fn commit(&mut self, command: OperatorCommand) {
         let action = Action::Command(command);
         let outcome = rules::apply(&mut self.state, &Proposal { at_s: 0, action });
@@ -393,17 +425,30 @@ impl World {
     }
 }
 
-impl Command {
-    pub(super) fn intent(self) -> Intent {
-        Intent {
-            has_passed_preflight: self != Self::AddKindsUnchecked,
-            resume: match self {
-                Self::Enable | Self::EnrollOnPurpose => Resume::OnPurpose,
-                _ => Resume::InHandover,
-            },
-            allows_far_ahead: false,
-            is_from_keys_file: matches!(self, Self::Apply { .. }),
-        }
+/// Carries a key over without closing the head, so that only its own watermarks protect the past.
+fn recovered_key(key: &EnrolledKey, head: u32) -> RecoveredKey {
+    let mut enrollment = enrollment_with(|policy| *policy = key.policy.clone());
+    enrollment.policy.chains = key
+        .policy
+        .chains
+        .no_lower_than(&listed(&[(CHAIN, head + 1)]));
+
+    let watermarks = key.known_chains().into_iter().filter_map(|chain| {
+        let highest = key.highest_watermark(chain)?.level.get();
+        Some(ImportedWatermark {
+            chain,
+            ..import(highest, None)
+        })
+    });
+    let (imports, former_chains) =
+        watermarks.partition(|watermark| key.policy.chains.first_level(watermark.chain).is_some());
+    RecoveredKey {
+        enrollment: Enrollment {
+            imports,
+            ..enrollment
+        },
+        former_chains,
+        enabled: !key.is_stopped(),
     }
 }
 

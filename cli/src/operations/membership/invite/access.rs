@@ -36,8 +36,8 @@ pub(super) fn review(
             continue;
         };
         output::danger(&format!(
-            "{doubt}. To keep your secret keys off its replacement, add `--signer none` to the \
-             join command."
+            "{doubt}. A replacement whose role is unknown joins without your secret keys. If it \
+             must never receive them, add `--signer none` to the join command."
         ));
     }
 
@@ -81,10 +81,8 @@ pub(super) async fn describe(
     let access = describe_access(machine, status, enabled).await?;
 
     let mut sentences = Vec::new();
-    for (is_voting_only, access) in [(false, access), (true, "a vote, but no keys")] {
-        let group = guests
-            .iter()
-            .filter(|node| node.is_voting_only == is_voting_only);
+    for (is_keyless, access) in [(false, access), (true, "a vote, but no keys")] {
+        let group = guests.iter().filter(|node| node.is_keyless() == is_keyless);
         let names = join_with_and(group.map(|node| &node.name));
         if !names.is_empty() {
             sentences.push(format!("{names} will receive {access}."));

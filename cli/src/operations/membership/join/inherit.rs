@@ -1,12 +1,13 @@
 //! Copies the inviter's settings to a joining node, and warns about those that don't carry over.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use node::config::Config;
 use node::octez_node::OctezNode;
 use node::ops::heartbeat_url;
 use node::peers::invitation::JoinResponse;
 use rules::names::Address;
+use status::manual;
 
 use crate::Result;
 use crate::local::machine::Machine;
@@ -26,16 +27,28 @@ pub(super) async fn write_config(
         name: &response.name,
         address,
         octez_node: octez_node.as_ref(),
-        heartbeat_url: response.heartbeat_url.as_ref(),
-        baker: response.baker,
-        times: &response.times,
+        cluster: &response.inherited,
     };
-    config.write(machine)
+    config.write(machine)?;
+
+    let listen = machine.config()?.signer.listen;
+    if listen.ip() != address {
+        output::danger(&format!(
+            "{} does not serve plain HTTP to other machines, so this node accepts requests only \
+             on {listen}. To let your baker reach it, add a certificate under [signer.tls] in {}, \
+             set `listen` under [signer] to \"{}\", and restart the node.",
+            response.host,
+            machine.config_file.display(),
+            SocketAddr::new(address, listen.port())
+        ));
+    }
+    Ok(())
 }
 
 /// Warns about settings that should match on all nodes, but differ here or don't work from here.
 pub(super) async fn warn_about_settings(config: &Config, response: &JoinResponse) {
-    for (setting, ours) in config.common_settings() {
+    let host = &response.host;
+    for (setting, ours) in config.fingerprints().into_all() {
         if response
             .settings
             .get(&setting)
@@ -44,17 +57,20 @@ pub(super) async fn warn_about_settings(config: &Config, response: &JoinResponse
             continue;
         }
 
-        let fix = if setting == "[times]" {
-            "Copy that section into this machine's node.toml.".to_owned()
-        } else {
-            format!(
-                "After joining, run: quorate setup --{} URL",
-                setting.replace('_', "-")
-            )
+        let fix = match setting.as_str() {
+            "octez_node" | "heartbeat_url" => {
+                format!(
+                    "After joining, run: quorate setup --{} URL",
+                    setting.replace('_', "-")
+                )
+            }
+            _ => format!(
+                "Use the safer choice in both node.toml files; see {}.",
+                manual::section("replace-node", "Settings")
+            ),
         };
-        output::warning(&format!(
-            "`{setting}` differs from the setting on {}. {fix}",
-            response.host
+        output::danger(&format!(
+            "`{setting}` differs from the setting on {host}. {fix}"
         ));
     }
 

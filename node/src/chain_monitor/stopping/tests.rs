@@ -1,10 +1,12 @@
 //! Tests that proof of another signer stops a key, whatever the operator is doing at the time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rules::NodeId;
-use tezos::message::SignableMessage;
-use tezos::{Curve, SecretKey};
+use rules::command::Edit;
+use rules::state::Chains;
+use tezos::{Curve, Level, SecretKey};
 use tokio::time::sleep;
 
 use super::*;
@@ -68,12 +70,52 @@ async fn race(
     let key = &state.keys[&hash];
     assert!(!key.enabled, "{:?} after {delay:?}", command(hash));
     if matches!(command(hash), OperatorCommand::Disable { .. }) {
-        assert_eq!(key.generation, 2, "a stop that holds must not be moved");
+        assert_eq!(key.generation, 3, "a stop that holds must not be repeated");
     }
 
     monitor.expire_findings(&state);
-    assert!(monitor.records().other_signer_proof(hash, key).is_some());
+    let proof = monitor
+        .records()
+        .other_signer_proof(hash, key)
+        .unwrap()
+        .clone();
+    assert_eq!(
+        key.highest_watermark(proof.chain).unwrap().level,
+        proof.level
+    );
     matches!(committed.unwrap().outcome, ApplyOutcome::Applied { .. })
+}
+
+#[test]
+fn only_a_signed_level_is_closed_r49() {
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+    let MempoolPreattestation { message, signature } = signed_by(&secret);
+    let chains = Chains::Any {
+        first_level: Level::ZERO,
+    };
+    let key = EnrolledKey::new(
+        secret.public_key().clone(),
+        Edit::default().into_new_policy(chains),
+        0,
+    );
+    let mut proof = OtherSignerProof {
+        chain: message.chain(),
+        level: Level::MAX,
+        round: Round::ZERO,
+        bytes: hex::encode(message.bytes()),
+        signature,
+        at_s: 0,
+        generation: 0,
+        shown_by: None,
+    };
+
+    let Some(OperatorCommand::RaiseWatermark { level, .. }) = command_to_close(&key, &proof) else {
+        panic!("the level stays open");
+    };
+    assert_eq!(level.get(), 7);
+
+    proof.bytes = hex::encode(attestation(400_007, 1));
+    assert_eq!(command_to_close(&key, &proof), None);
 }
 
 fn signed_by(secret: &SecretKey) -> MempoolPreattestation {
