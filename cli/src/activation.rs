@@ -40,7 +40,7 @@ use crate::Result;
 use crate::keys_file::plan::to_state;
 use crate::local::AdminClient;
 use crate::local::old_signer::{self, LocalNode, OldSigner};
-use crate::recovery::OldCluster;
+use crate::recovery::{OldCluster, unfinished};
 use crate::ui::{Progress, Prompt, output};
 
 /// How long a handover waits for the chain to show whether the other signer has stopped. That
@@ -122,6 +122,10 @@ impl Preflight {
     /// Looks for every hazard, and returns permission to activate the keys unless one of them
     /// forbids it.
     pub(crate) async fn clear(&mut self, keys: &[PublicKeyHash]) -> Result<Clearance> {
+        if !self.intent.is_recovery && !keys.is_empty() {
+            unfinished::check_can_enroll(&self.config, &self.node.keys().await?, keys)?;
+        }
+
         loop {
             let (hazards, chains) = self.collect_hazards(keys).await?;
             let has_asked = self.resolve(hazards)?;

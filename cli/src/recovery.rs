@@ -12,6 +12,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod recovery_files;
+pub(crate) mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -252,14 +252,15 @@ impl Observer {
         let hello = peer.and_then(|peer| peer.hello.as_ref());
 
         let role = self.role_of(view, id);
-        let capabilities = if is_self {
-            self.cluster.capabilities()
-        } else {
-            peer.and_then(Capabilities::from_peer).unwrap_or_default()
-        };
+        let capabilities = self.capabilities_of(view, id);
         let call_error = peer.and_then(|peer| peer.call_error.as_ref());
         let facts = self.node_facts(view, id, &capabilities);
         let is_voting_only = self.is_voting_only(view, id, member.fingerprint);
+        let role_undecided = self
+            .remembered
+            .lock()
+            .undecided
+            .contains(&member.fingerprint);
 
         NodeReport {
             id,
@@ -305,7 +306,8 @@ impl Observer {
             can_sign: capabilities.can_sign,
             device_keys: capabilities.device_keys.into_keys().collect(),
             votes_only: is_voting_only == Some(true),
-            votes_only_known: is_voting_only.is_some(),
+            votes_only_known: is_voting_only.is_some() && !role_undecided,
+            role_undecided,
             drill_age_s: facts.diagnostics.drill.passed_at_s.map(seconds_since),
             drill_failed: facts.diagnostics.drill.failed,
             draining: capabilities.draining,
@@ -318,6 +320,16 @@ impl Observer {
             },
             facts,
         }
+    }
+
+    fn capabilities_of(&self, view: &View, id: NodeId) -> Capabilities {
+        if view.own_id == Some(id) {
+            return self.cluster.capabilities();
+        }
+        view.peers
+            .get(&id)
+            .and_then(Capabilities::from_peer)
+            .unwrap_or_default()
     }
 
     fn role_of(&self, view: &View, id: NodeId) -> Role {

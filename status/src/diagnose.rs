@@ -87,7 +87,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     for node in &facts.nodes {
         if facts.contradicting_nodes.contains(&node.id) {
             // The usual advice, to restart or replace the node, would discard what only it knows.
-            problems.retain(|problem| problem.node != Some(node.id));
+            problems.retain(|problem| node.is_responsive() || problem.node != Some(node.id));
             problems.push(storage::lost_history(node));
         }
     }

@@ -78,6 +78,9 @@ pub struct NodeDiagnostics {
     /// The names of a lost cluster's nodes, which the replicated state doesn't have.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub old_node_names: BTreeMap<Fingerprint, NodeName>,
+    /// The members whose [role is undecided](crate::NodeReport::role_undecided).
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub undecided_nodes: BTreeSet<Fingerprint>,
 }
 
 /// An invitation whose join command can still be used.

@@ -72,6 +72,15 @@ pub fn authorized_key_options<'a>(keys: impl IntoIterator<Item = &'a PublicKey>)
         .join(" ")
 }
 
+/// Asks the operator to decide the role of a node that joined without keys.
+pub fn explain_withheld_keys(name: &str) -> String {
+    format!(
+        "{name} receives no keys, because it may be replacing a voting-only node. If it is, run \
+         `quorate setup --signer none` there once it has joined. Otherwise, run `quorate key send` \
+         on a node that has the keys."
+    )
+}
+
 /// Instructions for running redundant bakers.
 pub fn redundant_bakers_advice() -> String {
     format!(

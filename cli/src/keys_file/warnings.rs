@@ -65,7 +65,11 @@ pub(crate) fn note_if_irreversible<'a>(
 }
 
 fn warnings_for(reports: &KeyReports, state: &State) -> Vec<String> {
-    let enabled: Vec<_> = state.keys.values().filter(|key| key.enabled).collect();
+    let enabled: Vec<_> = state
+        .keys
+        .values()
+        .filter(|key| !key.is_stopped())
+        .collect();
 
     let mut warnings = Vec::new();
     warnings.extend(missing_companion(&enabled));

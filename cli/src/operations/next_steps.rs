@@ -12,6 +12,7 @@ use std::time::Duration;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use node::peers::invitation::JoiningNode;
+use status::phrasing::explain_withheld_keys;
 use status::{Problem, Severity, Status, manual, numbered_list};
 use tezos::PublicKeyHash;
 
@@ -95,14 +96,6 @@ pub(crate) fn show_withheld_keys(new_nodes: &[JoiningNode]) {
     for node in new_nodes.iter().filter(|node| node.is_role_unknown) {
         output::danger(&explain_withheld_keys(&node.name));
     }
-}
-
-pub(crate) fn explain_withheld_keys(name: &str) -> String {
-    format!(
-        "{name} receives no keys, because it may be replacing a voting-only node. If it is, run \
-         `quorate setup --signer none` there once it has joined. Otherwise, run `quorate key send` \
-         on a node that has the keys."
-    )
 }
 
 /// Waits for a change to take effect, and then does the same as [`show_status`].

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use raft_store::runtime::run_blocking;
+use rules::lost_cluster::LostCluster;
 use rules::member::Member;
 use rules::state::NodeStatus;
 
@@ -21,6 +22,8 @@ struct Revision {
     /// A recovery looks for the old nodes at these addresses.
     members: Vec<(Member, NodeStatus)>,
     key_generations: Vec<u64>,
+    /// An old node that returns can close levels, and name further old nodes.
+    lost_clusters: Vec<LostCluster>,
 }
 
 /// Keeps a current backup in the backup directory, until aborted. It starts by writing one,
@@ -60,6 +63,7 @@ fn current_revision(admin: &Admin) -> Option<Revision> {
 
     Some(Revision {
         members: members.collect(),
+        lost_clusters: state.lost_clusters.values().cloned().collect(),
         key_generations: state.keys.values().map(|key| key.generation).collect(),
     })
 }

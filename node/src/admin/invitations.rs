@@ -244,6 +244,8 @@ impl Admin {
             .flat_map(|node| &node.device_keys)
             .copied()
             .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled));
+        let inherited = self.config.equal_settings();
+
         Ok(JoinResponse {
             host: status.own_name().parse()?,
             replaces_voting_only: replaces_voting_only(status, &invitation, &name, address)
@@ -257,7 +259,10 @@ impl Admin {
             guests: invitation.guests,
             octez_node: octez_node.filter(|_| !is_secret).cloned(),
             has_secret_octez_node: is_secret,
-            inherited: self.config.equal_settings(),
+            times: inherited.times.clone(),
+            heartbeat_url: inherited.heartbeat_url.clone(),
+            baker: inherited.baker,
+            inherited: Some(inherited),
             has_outage: status.has_outage(),
             settings: self.config.fingerprints().into_all(),
             has_hsm: tokens(&self.config).next().is_some(),
@@ -300,6 +305,9 @@ impl Admin {
             return Some(vec![format!("the new nodes were not added: {refusal}")]);
         }
 
+        for node in invitation.guests.iter().filter(|node| node.is_role_unknown) {
+            self.observer.note_undecided(node.member.fingerprint);
+        }
         if added.values().any(|node| node.status != NodeStatus::Voter) {
             return None;
         }

@@ -6,6 +6,9 @@ use status::BLOCK_TIME_S;
 use status::phrasing::duration;
 use tezos::PublicKeyHash;
 
+const CONFIRM: &str = "run this command in a terminal without --yes instead, and confirm the warning \
+    (or add --override-stop this once)";
+
 /// Returns the error for a change that is refused.
 pub fn refusal(key: PublicKeyHash, objection: Objection) -> String {
     let diagnosis = diagnosis(key, objection);
@@ -27,14 +30,13 @@ pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
              another signer is using the key"
         ),
         Objection::StoppedForUnknownReason => format!(
-            "this would enable {key}, which is under a safety stop whose reason is unknown, as it \
-             is after a recovery. You can be slashed if another signer is using the key"
+            "this would enable {key}, which is under a safety stop whose reason is unknown. You can \
+             be slashed if another signer is using the key"
         ),
-        Objection::UnfinishedRecovery => {
-            format!(
-                "the recovery of {key} was interrupted, so its policy does not allow anything yet"
-            )
-        }
+        Objection::UnfinishedRecovery => format!(
+            "the recovery of {key} was interrupted, so it has no policy yet, and is under a safety \
+             stop. You can be slashed if another signer is using the key"
+        ),
         Objection::UnconfirmedHandover => format!(
             "this would enable {key}, which was disabled as a safety stop. The imported watermarks \
              are newer, but octez-node has not confirmed that another signer attested near their \
@@ -76,17 +78,20 @@ fn fix(key: PublicKeyHash, objection: Objection) -> String {
         Objection::NoPreflight => "Run the command again.".to_owned(),
         Objection::UnfinishedRecovery => format!(
             "Run the recovery command again, in a terminal. If you no longer have the backup, run \
-             `quorate key disable {key}`, and set a policy with `quorate key enroll`."
+             `quorate key disable {key}`. Once every other signer is off for good, `quorate key \
+             enroll` can then enable it with a new policy."
         ),
         Objection::StoppedByMonitor
         | Objection::StoppedByOperator
-        | Objection::StoppedForUnknownReason
-        | Objection::UnconfirmedHandover => format!(
-            "Once every other signer is off for good, run this command in a terminal without \
-             --yes, and confirm the warning. Without a terminal, add --override-stop this once. If \
-             there are no watermarks to import, `quorate key enable {key}` works too.\n\
+        | Objection::StoppedForUnknownReason => format!(
+            "Once every other signer is off for good, run `quorate key enable {key}`. If you are \
+             importing that signer's watermarks, {CONFIRM}.\n\
              To leave the key disabled, take it out of your script (in a keys file, set \
              `enabled = false`)."
+        ),
+        Objection::UnconfirmedHandover => format!(
+            "If octez-node is unavailable, try again once it is back. If you are sure that every \
+             other signer is off for good, {CONFIRM}."
         ),
         Objection::StillAttesting { .. } => {
             "Stop that signer permanently, wait a minute, and use its final watermarks.".to_owned()

@@ -196,6 +196,15 @@ impl WatermarkExport {
         format!("watermarks-{:.8}-{source}{}-", self.cluster_id, self.node)
     }
 
+    fn path_in(&self, dir: &Path, kind: BackupKind) -> PathBuf {
+        dir.join(format!(
+            "{}{:012}{}",
+            self.prefix(),
+            self.applied,
+            kind.suffix()
+        ))
+    }
+
     /// Deletes all but the newest backups of this kind that came from the same source.
     pub fn prune(&self, dir: &Path, kind: BackupKind, keep: usize) -> io::Result<()> {
         let mut backups = Vec::new();
@@ -206,7 +215,9 @@ impl WatermarkExport {
             }
         }
 
-        // Names sort by log index. Even `--keep 0` must not delete the backup that was just written.
+        // Names sort by log index. Higher ones can be from a history that this node has lost, and
+        // neither they nor `--keep 0` must push out the backup that was just written.
+        backups.retain(|backup| *backup <= self.path_in(dir, kind));
         backups.sort();
         backups.truncate(backups.len().saturating_sub(keep.max(1)));
         backups.iter().try_for_each(|backup| disk::remove(backup))
@@ -222,12 +233,7 @@ impl WatermarkExport {
             lock.lock().ok();
         }
 
-        let file = dir.join(format!(
-            "{}{:012}{}",
-            self.prefix(),
-            self.applied,
-            kind.suffix()
-        ));
+        let file = self.path_in(dir, kind);
         let text = serde_json::to_vec_pretty(self)?;
         disk::write_atomically(&file, &[&text, b"\n"])?;
 

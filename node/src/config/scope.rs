@@ -28,8 +28,9 @@ pub struct EqualSettings {
     pub heartbeat_url: Option<HeartbeatUrl>,
     /// The entries of `[times]` that have an effect.
     pub times: BTreeMap<String, u64>,
-    /// Versions up to 0.9.0 send neither this field nor the following ones.
+    /// `None` leaves the choice to the template of `node.toml`.
     pub allow_plain_http: Option<PlainHttp>,
+    #[serde(deserialize_with = "super::signer::base_path")]
     pub base_path: String,
     pub allow_list_known_keys: bool,
     pub allow_to_prove_possession: bool,

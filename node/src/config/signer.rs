@@ -133,7 +133,7 @@ impl SignerApi {
 }
 
 /// Normalizes the prefix to have a leading slash and no trailing one.
-fn base_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(super) fn base_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let text = String::deserialize(deserializer)?;
     match text.trim_matches('/') {
         "" => Ok(String::new()),

@@ -212,6 +212,7 @@ impl Observer {
             .collect();
         let fingerprints = self.config.fingerprints();
         let is_voting_only = self.keyring.is_voting_only();
+        let undecided_nodes = self.remembered.lock().undecided.clone();
         let old_node_names = self.old_node_names();
         let is_low_on_space = self.cluster.capabilities().is_low_on_space;
 
@@ -243,6 +244,7 @@ impl Observer {
             threshold_keys,
             full_keys,
             old_node_names,
+            undecided_nodes,
             extra_authorized_keys,
             // The keys for which this node has shares, but none from the newest split.
             keys_with_retired_shares: self.keyring.keys_with_retired_shares(),

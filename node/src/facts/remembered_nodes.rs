@@ -1,7 +1,7 @@
 //! Remembers each node's name and whether it is voting-only. Both arrive in status messages, but
 //! matter most once that node is gone, and we may have restarted since.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
@@ -23,12 +23,17 @@ pub(super) struct RememberedNodes {
     /// Covers the members, and the old nodes of a lost cluster.
     pub(super) names: NodeNames,
     pub(super) voting_only: BTreeMap<Fingerprint, bool>,
+    /// The members that joined without keys because their role was unknown, until they either have
+    /// a key or are voting-only. The nodes pass this on to each other.
+    pub(super) undecided: BTreeSet<Fingerprint>,
 }
 
 #[derive(Deserialize, Serialize)]
 struct StoredRoles {
     format: Format<1>,
     voting_only: BTreeMap<Fingerprint, bool>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    undecided: BTreeSet<Fingerprint>,
 }
 
 /// Reads the names that a node has saved in its data directory.
@@ -38,18 +43,23 @@ pub fn load_names(data_dir: &Path) -> NodeNames {
 
 impl RememberedNodes {
     pub(super) fn load(data_dir: &Path) -> Self {
-        let roles = load::<StoredRoles>(&data_dir.join(layout::ROLES));
-        Self {
+        let mut nodes = Self {
             names: load_names(data_dir),
-            voting_only: roles.map(|roles| roles.voting_only).unwrap_or_default(),
+            ..Self::default()
+        };
+        if let Some(roles) = load::<StoredRoles>(&data_dir.join(layout::ROLES)) {
+            nodes.voting_only = roles.voting_only;
+            nodes.undecided = roles.undecided;
         }
+        nodes
     }
 
     fn save_changes(&self, previous: &Self, data_dir: &Path) -> io::Result<()> {
-        if self.voting_only != previous.voting_only {
+        if self.voting_only != previous.voting_only || self.undecided != previous.undecided {
             let roles = StoredRoles {
                 format: Format,
                 voting_only: self.voting_only.clone(),
+                undecided: self.undecided.clone(),
             };
             store(&data_dir.join(layout::ROLES), &roles)?;
         }
@@ -93,6 +103,7 @@ impl Observer {
                     .insert(member.fingerprint, is_voting_only);
             }
             old_names.extend(diagnostics.old_node_names);
+            current.undecided.extend(diagnostics.undecided_nodes);
         }
         for old in self.cluster.old_nodes() {
             current
@@ -100,7 +111,26 @@ impl Observer {
                 .extend(old_names.remove_entry(&old.fingerprint));
         }
 
-        *self.remembered.lock() = current;
+        let keyless = self.keyless_signers(view);
+        let mut remembered = self.remembered.lock();
+        current.undecided.append(&mut remembered.undecided);
+        current.undecided.retain(|node| keyless.contains(node));
+        *remembered = current;
+    }
+
+    /// Remembers that a member has joined without keys, because its role was unknown.
+    pub(crate) fn note_undecided(&self, node: Fingerprint) {
+        self.remembered.lock().undecided.insert(node);
+    }
+
+    /// Returns the members that are known neither to have a key nor to be voting-only.
+    fn keyless_signers(&self, view: &View) -> BTreeSet<Fingerprint> {
+        let keyless = view.members.iter().filter(|(id, _)| {
+            let capabilities = self.capabilities_of(view, **id);
+            !capabilities.is_voting_only
+                && !capabilities.can_sign.values().any(|can_sign| *can_sign)
+        });
+        keyless.map(|(_, member)| member.fingerprint).collect()
     }
 
     /// Writes whatever differs from `saved`, and updates that unless the write fails.

@@ -79,8 +79,9 @@ pub fn review(effect: &Effect, intent: Intent, evidence: &Evidence) -> Vec<Objec
     }
     if builds_on_placeholder(effect, intent) {
         objections.push(Objection::UnfinishedRecovery);
+    } else {
+        objections.extend(lifts_safety_stop(effect, intent.resume, evidence));
     }
-    objections.extend(lifts_safety_stop(effect, intent.resume, evidence));
     objections.extend(opens_signed_levels(effect, evidence));
 
     for (chain, view) in &evidence.chains {
@@ -95,11 +96,13 @@ pub fn review(effect: &Effect, intent: Intent, evidence: &Evidence) -> Vec<Objec
 /// Editing a placeholder would keep the recovery from restoring its policy, and enabling one would
 /// last only until the recovery disables it again.
 fn builds_on_placeholder(effect: &Effect, intent: Intent) -> bool {
-    let was_placeholder = effect.before.as_ref().is_some_and(|before| {
-        before.is_placeholder() && before.generation != effect.after.generation
-    });
-    let has_complete_policy = intent.is_recovery || intent.is_from_keys_file;
-    was_placeholder && effect.after.is_stopped() && !has_complete_policy
+    let Some(before) = effect.before.as_ref().filter(|key| key.is_placeholder()) else {
+        return false;
+    };
+
+    let is_enrolled_again = !before.enabled && effect.enables();
+    let has_complete_policy = intent.is_recovery || intent.is_from_keys_file || is_enrolled_again;
+    before.generation != effect.after.generation && !has_complete_policy
 }
 
 fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Option<Objection> {
@@ -116,6 +119,7 @@ fn lifts_safety_stop(effect: &Effect, resume: Resume, evidence: &Evidence) -> Op
     match (evidence.stop(before)?, resume) {
         (_, Resume::OnPurpose) => None,
         (Stop::OtherSigner, _) => Some(Objection::StoppedByMonitor),
+        (Stop::Unknown, _) if before.is_placeholder() => Some(Objection::UnfinishedRecovery),
         (Stop::Unknown, _) => Some(Objection::StoppedForUnknownReason),
         (Stop::Operator, Resume::InHandover) if handover::is_claimed(effect) => {
             review_handover(effect, evidence)

@@ -92,7 +92,7 @@ fn the_search_fails_without_any_one_rule_r49() {
     assert_needed!(StoppedByOperator, StopLifted);
     assert_needed!(StoppedForUnknownReason, StopLifted);
     assert_needed!(UnconfirmedHandover, StopLifted);
-    assert_needed!(UnfinishedRecovery, EnabledInVain);
+    assert_needed!(UnfinishedRecovery, StopLifted);
     assert_needed!(StillAttesting, StopLifted);
     assert_needed!(StillClaimed, StopLifted);
     assert_needed!(SignedElsewhere, OpenedSignedLevel);

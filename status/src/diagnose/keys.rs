@@ -11,6 +11,40 @@ use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
 pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
+    let mut problems: Vec<_> = facts
+        .enrolled
+        .values()
+        .filter_map(|key| unfinished_recovery(facts, key))
+        .collect();
+    let unfinished = problems.iter().filter_map(|problem| problem.key);
+    let explained: Vec<_> = unfinished.chain(explained.iter().copied()).collect();
+
+    problems.extend(diagnose_others(facts, &explained));
+    problems
+}
+
+fn unfinished_recovery(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+    let own_key = key.policy.authorized_keys.first()?;
+    if !key.policy.is_placeholder_for(own_key) || own_key.hash() != key.hash {
+        return None;
+    }
+
+    let severity = match facts.enabled_keys().next() {
+        Some(_) => Severity::Soon,
+        None => Severity::Now,
+    };
+    let diagnosis = format!(
+        "{} is stopped, because its recovery is unfinished",
+        key.hash
+    );
+    Some(
+        Problem::new(Code::KeyDisabled, severity, diagnosis)
+            .with_key(key.hash)
+            .with_fix("Other keys may still be missing. Run the recovery command again."),
+    )
+}
+
+fn diagnose_others(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
     if facts.enabled_keys().next().is_none() {
         return if explained.is_empty() {
             vec![no_enabled_key(facts)]
@@ -126,6 +160,13 @@ fn no_enabled_key(facts: &Facts) -> Problem {
         .values()
         .min_by_key(|key| key.last_signature_age_s().unwrap_or(u64::MAX));
     if let Some(key) = last_used {
+        // After a recovery, nothing tells the baker's key from a retired one.
+        if key.last_signature_age_s().is_none() && facts.enrolled.len() > 1 {
+            return Problem::new(Code::KeyDisabled, Severity::Now, "All keys are disabled").with_command(
+                "Enable only those that your baker needs, and that no other signer has. To see them, run",
+                "quorate key list",
+            );
+        }
         return disabled(key.hash, Severity::Now);
     }
 

@@ -8,7 +8,9 @@ use rules::state::NodeStatus;
 use tezos::sanitize::shell_quote;
 
 use super::{balancers, hosts};
-use crate::phrasing::{NEEDS_DEVICE_ADVICE, capitalize, join_with_and, join_with_or};
+use crate::phrasing::{
+    NEEDS_DEVICE_ADVICE, capitalize, explain_withheld_keys, join_with_and, join_with_or,
+};
 use crate::{
     Code, Facts, Fault, NodeReport, Problem, Role, Severity, StuckReason, UnreachableReason,
 };
@@ -304,6 +306,9 @@ fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<
     let state = format!("cannot sign with {missing} of {} keys", node.can_sign.len());
     let problem = node_problem(node, Code::KeyMissing, severity, &state);
 
+    if node.role_undecided {
+        return Some(problem.with_fix(explain_withheld_keys(&node.name)));
+    }
     if let Some(fault) = node.keystore_fault() {
         return Some(problem.with_fix(format!("The node reports: {fault}")));
     }
@@ -317,8 +322,8 @@ fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<
         return Some(problem.with_fix(format!("{}.", capitalize(NEEDS_DEVICE_ADVICE))));
     }
     Some(problem.with_command(
-        "`quorate key check` shows why. If the node is meant to hold keys, copy a missing one \
-         (other than a threshold key) by running this on a node that has it",
+        "`quorate key check` shows why. To copy a missing key (other than a threshold key), run \
+         this on a node that has it",
         "quorate key send",
     ))
 }

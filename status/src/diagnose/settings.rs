@@ -138,11 +138,13 @@ fn differences(
             let groups: Vec<_> = nodes_by_value.values().map(join_with_and).collect();
             format!("The setting {name} differs: {}", groups.join(" versus "))
         };
-        let problem = Problem::new(Code::SettingsDiffer, Severity::Later, diagnosis).with_fix(
-            "The cluster will behave differently after a failover. Use the safer choice in every \
-             node.toml, then restart the nodes one at a time, waiting for fault tolerance to \
-             recover in between.",
-        );
+        let problem =
+            Problem::new(Code::SettingsDiffer, Severity::Later, diagnosis).with_fix(format!(
+                "The cluster will behave differently after a failover. Bring the nodes into line \
+                 without dropping a protection (see {}), then restart them one at a time, waiting \
+                 for fault tolerance to recover in between.",
+                manual::section("replace-node", "Settings")
+            ));
         problems.insert(name, problem);
     }
     problems

@@ -43,7 +43,8 @@ pub(super) fn lost_history(node: &NodeReport) -> Problem {
     );
     let fix = format!(
         "The cluster may have double signed, and undone commands such as `key disable`. Keep the \
-         data of {name}, and follow {}. This warning ends once you have replaced that node.",
+         data of {name}, and follow {}. This warning ends once you have replaced that node \
+         with `quorate invite {name}`.",
         manual::section("troubleshooting", "Lost history")
     );
     Problem::new(Code::HistoryLost, Severity::Stake, diagnosis)

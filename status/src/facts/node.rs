@@ -50,6 +50,9 @@ pub struct NodeReport {
     /// Whether the node has ever reported `votes_only` to the observer.
     #[serde(default)]
     pub votes_only_known: bool,
+    /// Whether the node joined without keys, because it may be replacing a voting-only node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub role_undecided: bool,
     /// The time since the node last passed `quorate drill`.
     #[serde(default)]
     pub drill_age_s: Option<u64>,

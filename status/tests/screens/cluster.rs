@@ -135,6 +135,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
             device_keys: [].into(),
             votes_only: false,
             votes_only_known: true,
+            role_undecided: false,
             drill_failed: false,
             draining: false,
             power: Power::Unknown,

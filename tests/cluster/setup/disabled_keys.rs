@@ -57,8 +57,8 @@ fn a_disabled_key_is_recovered_without_its_secret_and_stays_stopped_r39() {
         "key disable $BAKER",
     ]);
     site.set_attested(true);
-    site.run(2, RECOVER)
-        .exits_with(0, "... $BAKER stays disabled, ...");
+    let output = site.script(2, &format!("{RECOVER} 2>&1")).unwrap();
+    assert!(output.contains("stays disabled"), "{output}");
     site.set_attested(false);
 
     site.script(2, UNATTENDED_SETUP).unwrap();
@@ -90,6 +90,11 @@ fn an_interrupted_recovery_leaves_a_stopped_key_and_can_be_finished_r39() {
         .unwrap();
     site.script(2, "key import --file key").unwrap();
 
+    // A guided recovery stores its backups before its first command.
+    site.sh(2, "cp -r backups recovering").unwrap();
+    site.fails_with(2, "key enroll $BAKER --yes", "unfinished recovery");
+    site.sh(2, "rm -r recovering").unwrap();
+
     let public_key = site.copy_backup(1, &[]).keys.remove(0).public_key;
     let first_step = OperatorCommand::Enroll(Box::new(Enrollment {
         generation: 0,
@@ -108,6 +113,13 @@ fn an_interrupted_recovery_leaves_a_stopped_key_and_can_be_finished_r39() {
         "Run the recovery command again",
     );
     site.fails_with(2, "key edit $BAKER --add-kind block --yes", "safety stop");
+    site.fails_with(2, "key enroll $CLIENT_KEY --yes", "unfinished recovery");
+    site.wait_for_problem(
+        2,
+        "cluster status",
+        "key_disabled",
+        "recovery is unfinished",
+    );
 
     // The new cluster's own backup is now in the same directory.
     site.wait_for_success(

@@ -58,12 +58,16 @@ fn a_replacement_of_unknown_role_receives_keys_only_on_request() {
         0,
         "... WARNING: n4 receives no keys, ... send` on a node ...",
     );
-    site.wait_for_problem(1, "cluster status", "key_missing", "n4");
-    site.fails_with(1, "setup --yes", "n4 receives no keys");
+    site.script(1, "invite --cancel").unwrap();
+    for machine in [1, 2] {
+        site.wait_for_problem(machine, "cluster status", "key_missing", "--signer none");
+        site.fails_with(machine, "setup --yes", "n4 receives no keys");
+    }
     assert_eq!(site.key_file_count(4), 0);
 
     site.script(1, "key send --yes").unwrap();
     assert_eq!(site.key_file_count(4), 1);
+    site.wait_for_success(2, "! grep -q undecided data/roles.json");
 }
 
 #[test]

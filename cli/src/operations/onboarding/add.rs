@@ -12,7 +12,7 @@ use super::send::send_and_report;
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::next_steps;
-use crate::recovery::{backups, recovery_files};
+use crate::recovery::recovery_files;
 use crate::ui::{Prompt, output};
 
 /// Which baker to sign for, and where its keys are. The operator is asked for whatever is missing.
@@ -83,13 +83,7 @@ pub(super) async fn require_cluster(machine: &Machine) -> Result<()> {
             "this node is not in a cluster yet. For the next step, run: quorate status",
         ));
     }
-
-    let pending = backups::read_each(&recovery_files::pending(machine)?)?;
-    let is_unfinished = pending
-        .iter()
-        .flat_map(|backup| &backup.keys)
-        .any(|old| status.keys.iter().all(|key| key.key != old.public_key_hash));
-    if is_unfinished {
+    if status.keys.is_empty() && !recovery_files::pending(machine)?.is_empty() {
         return Err(ExitError::failed(
             "this node has an unfinished recovery. To resume it, run: quorate recover",
         ));

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use node::exit::ExitError;
-use node::peers::invitation::JoiningNode;
 use rules::member::Fingerprint;
-use status::phrasing::join_with_and;
+use status::phrasing::{explain_withheld_keys, join_with_and};
 use status::{NodeReport, Status};
 use tezos::PublicKeyHash;
 
@@ -13,7 +12,7 @@ use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::key::check::{Readiness, report_readiness};
 use crate::operations::key::enrolled;
-use crate::operations::next_steps::{explain_withheld_keys, show_health};
+use crate::operations::next_steps::show_health;
 use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Prompt};
 
@@ -42,8 +41,9 @@ pub(crate) async fn send(
 ) -> Result<()> {
     let status = machine.status().await?;
     let mut plan = Plan::new(machine, &status).await?;
-    if let Some(invitation) = machine.admin_client()?.invitation().await? {
-        plan.withhold_from_unknown_roles(&invitation.guests);
+    // A repeated script must not send the keys that an invitation has held back.
+    for node in plan.recipients.extract_if(.., |node| node.role_undecided) {
+        plan.failures.push(explain_withheld_keys(&node.name));
     }
     carry_out(machine, plan, confirmed, prompt).await
 }
@@ -168,20 +168,5 @@ impl<'a> Plan<'a> {
             }
         }
         Ok(plan)
-    }
-
-    /// Keeps a repeated script from sending the keys that an invitation has held back.
-    fn withhold_from_unknown_roles(&mut self, guests: &[JoiningNode]) {
-        let is_undecided = |node: &mut &NodeReport| {
-            let has_keys = node.can_sign.values().any(|can_sign| *can_sign);
-            let joined_without_keys = guests
-                .iter()
-                .any(|guest| guest.is_role_unknown && guest.member.fingerprint == node.fingerprint);
-            joined_without_keys && !has_keys
-        };
-
-        for node in self.recipients.extract_if(.., is_undecided) {
-            self.failures.push(explain_withheld_keys(&node.name));
-        }
     }
 }

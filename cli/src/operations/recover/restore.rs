@@ -46,8 +46,14 @@ pub(super) async fn restore(
     threshold::restore_records(config, node, old).await?;
 
     // The new nodes must look for the old ones before they sign. This can't be undone, so no check
-    // comes after it.
-    let mut commands = Vec::new();
+    // comes after it. Only the new placeholders come before it, because they mark the recovery as
+    // unfinished.
+    let mut commands = key_commands(&keys, &reports);
+    let placeholder_count = keys
+        .iter()
+        .filter(|key| !key.enabled && reports.enrolled(key.hash()).is_none())
+        .count();
+    let remaining = commands.split_off(placeholder_count);
     for (id, lost) in old.lost.clone() {
         commands.push(OperatorCommand::LostCluster {
             id,
@@ -55,8 +61,7 @@ pub(super) async fn restore(
             signed: mem::take(&mut signed),
         });
     }
-
-    commands.extend(key_commands(&keys, &reports));
+    commands.extend(remaining);
 
     clearance.commit(node, commands).await?;
     // The names only improve messages, and a node up to version 0.8.0 doesn't accept them.
@@ -72,16 +77,17 @@ pub(super) async fn restore(
 /// The placeholders come first, because until a disabled key is enrolled, a script could enroll it
 /// as a new one. The keys that can sign come last, so a recovery that signs has forgotten no stop.
 pub(super) fn key_commands(keys: &[RecoveredKey], reports: &KeyReports) -> Vec<OperatorCommand> {
-    let mut steps = Vec::new();
-    for key in keys {
-        let commands = key.commands(reports.enrolled_key(key.hash()).as_ref());
-        for (position, command) in commands.into_iter().enumerate() {
-            steps.push(((key.enabled, position), command));
-        }
-    }
+    let commands_for = |enabled: bool| {
+        keys.iter()
+            .filter(move |key| key.enabled == enabled)
+            .flat_map(|key| key.commands(reports.enrolled_key(key.hash()).as_ref()))
+    };
 
-    steps.sort_by_key(|(order, _)| *order);
-    steps.into_iter().map(|(_, command)| command).collect()
+    let (mut commands, rest): (Vec<_>, Vec<_>) =
+        commands_for(false).partition(|command| matches!(command, OperatorCommand::Enroll(_)));
+    commands.extend(rest);
+    commands.extend(commands_for(true));
+    commands
 }
 
 /// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.

@@ -12,6 +12,7 @@ use crate::operations::config::host;
 use crate::operations::config::settings::InitialConfig;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
+use crate::recovery::backups;
 use crate::ui::{output, prompt};
 
 /// The answers that the enrollment needs later in the same run.
@@ -64,6 +65,9 @@ pub(super) async fn configure(machine: &Machine, setup: &Setup) -> Result<Option
 /// Reports all the options that a script is missing at once, before anything is written.
 fn check_unattended_options(setup: &Setup, octez_node: Option<&OctezNode>) -> Result<()> {
     let sources = &setup.add.sources;
+    let has_only_disabled_keys =
+        backups::read(&setup.backups).is_ok_and(|old| old.enabled().is_empty());
+    let needs_secret = !setup.no_key && !has_only_disabled_keys;
 
     let mut missing = Vec::new();
     if setup.host.detect_address(octez_node).is_none() {
@@ -75,7 +79,7 @@ fn check_unattended_options(setup: &Setup, octez_node: Option<&OctezNode>) -> Re
     if !setup.no_key && setup.add.baker.is_none() {
         missing.push("--baker tz...");
     }
-    if !setup.no_key && sources.secret_key_files.is_empty() && sources.signer.is_none() {
+    if needs_secret && sources.secret_key_files.is_empty() && sources.signer.is_none() {
         missing.push("--secret-key-file FILE");
     }
     if !setup.add.prompt.assumes_yes() {

@@ -130,9 +130,14 @@ fn an_invitation_cannot_inject_text_into_a_file() {
 
         let mut response: JoinResponse = inventor.generate(seed).unwrap();
         // The joining node takes only the settings whose names it knows.
-        response.inherited.times = Default::default();
+        response.times = Default::default();
         response.settings = Default::default();
-        response.inherited.heartbeat_url = Default::default();
+        response.heartbeat_url = Default::default();
+        if let Some(inherited) = &mut response.inherited {
+            inherited.times.clear();
+            inherited.limits.clear();
+            inherited.heartbeat_url = None;
+        }
         assert!(
             !serde_json::to_string(&response)
                 .unwrap()

@@ -12,6 +12,7 @@ fn load(bytes: &[u8]) -> Result<Config, String> {
     // Each call uses a new temporary directory, which would make the results differ.
     let backup_dir = "backups".into();
     Ok(Config {
+        file: None,
         backup_dir,
         ..config
     })

@@ -27,7 +27,7 @@ pub(super) async fn write_config(
         name: &response.name,
         address,
         octez_node: octez_node.as_ref(),
-        cluster: &response.inherited,
+        cluster: &response.equal_settings(),
     };
     config.write(machine)?;
 
@@ -65,7 +65,7 @@ pub(super) async fn warn_about_settings(config: &Config, response: &JoinResponse
                 )
             }
             _ => format!(
-                "Use the safer choice in both node.toml files; see {}.",
+                "Bring the nodes into line without dropping a protection; see {}.",
                 manual::section("replace-node", "Settings")
             ),
         };
