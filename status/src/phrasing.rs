@@ -1,7 +1,7 @@
 //! Formatting helpers and advice that several messages share.
 
 use rules::names::Address;
-use tezos::PublicKey;
+use tezos::{PublicKey, PublicKeyHash};
 
 use crate::manual;
 
@@ -70,6 +70,14 @@ pub fn authorized_key_options<'a>(keys: impl IntoIterator<Item = &'a PublicKey>)
         .map(|key| format!("--authorized-key {key}"))
         .collect::<Vec<_>>()
         .join(" ")
+}
+
+/// Says how to give a recovery's placeholder its policy.
+pub fn finish_recovery_advice(key: PublicKeyHash) -> String {
+    format!(
+        "Run the recovery command again, in a terminal. If no backup has the policy of {key}, \
+         declare it with `enabled = false` in a keys file, and run `quorate key apply`."
+    )
 }
 
 /// Asks the operator to decide the role of a node that joined without keys.

@@ -32,7 +32,7 @@ use super::onboarding::device::SignerChoice;
 use super::recover::guided;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::recovery::{backups, recovery_files};
+use crate::recovery::{backups, recovery_files, unfinished};
 use crate::ui::output;
 
 impl Setup {
@@ -130,7 +130,8 @@ impl Setup {
             }
         } else {
             extra_backups = &self.backups;
-            if status.nodes.len() > 1 {
+            let placeholder = unfinished::find_placeholder(&machine.admin_client()?.keys().await?);
+            if status.nodes.len() > 1 && placeholder.is_none() {
                 // The peers are back, so any interrupted recovery is no longer needed.
                 recovery_files::archive(machine)?;
             }

@@ -4,6 +4,7 @@
 use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::ExitError;
+use status::phrasing::finish_recovery_advice;
 use tezos::PublicKeyHash;
 
 use super::{backups, recovery_files};
@@ -17,42 +18,46 @@ pub(crate) fn check_can_enroll(
     reports: &KeyReports,
     keys: &[PublicKeyHash],
 ) -> Result<()> {
-    let enrolled = to_state(reports).keys;
     let new_keys: Vec<_> = keys
         .iter()
-        .filter(|key| !enrolled.contains_key(key))
+        .filter(|key| reports.enrolled(**key).is_none())
         .collect();
     if new_keys.is_empty() {
         return Ok(());
     }
 
-    // Every node can see this, even in a manual recovery. The first placeholder is disabled only once
-    // all of them are enrolled.
-    let has_fresh_placeholder = enrolled
-        .values()
-        .any(|key| key.enabled && key.is_placeholder());
-    if has_fresh_placeholder
-        || pending_keys(config)?
-            .iter()
-            .any(|key| new_keys.contains(&key))
+    let fix = if let Some(placeholder) = find_placeholder(reports) {
+        finish_recovery_advice(placeholder)
+    } else if pending_disabled_keys(config)?
+        .iter()
+        .any(|key| new_keys.contains(&key))
     {
-        return Err(ExitError::failed(
-            "refused: this cluster has an unfinished recovery, so a new key could be missing its \
-             watermarks and its safety stop.\n\
-             Run the recovery command again first.\n\
-             nothing was changed",
-        ));
-    }
-    Ok(())
+        "To resume it, run `quorate recover`.".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ExitError::failed(format!(
+        "refused: this cluster has an unfinished recovery, so a new key could be missing its \
+         watermarks and its safety stop.\n{fix}\nnothing was changed"
+    )))
 }
 
-/// Returns the keys of a guided recovery that was started on this machine.
-fn pending_keys(config: &Config) -> Result<Vec<PublicKeyHash>> {
+/// Returns a key that shows every node that a recovery is unfinished.
+pub(crate) fn find_placeholder(reports: &KeyReports) -> Option<PublicKeyHash> {
+    let mut keys = to_state(reports).keys.into_iter();
+    keys.find_map(|(hash, key)| key.is_placeholder().then_some(hash))
+}
+
+/// Returns the disabled keys of a guided recovery that was started on this machine. The enabled ones
+/// can still be enrolled, as scripts may do after the preflight check has refused a recovery.
+fn pending_disabled_keys(config: &Config) -> Result<Vec<PublicKeyHash>> {
     let Some(config_file) = config.file.clone() else {
         return Ok(Vec::new());
     };
 
-    let backups = backups::read_each(&recovery_files::pending(&Machine { config_file })?)?;
-    let keys = backups.iter().flat_map(|backup| &backup.keys);
-    Ok(keys.map(|key| key.public_key_hash).collect())
+    let files = recovery_files::pending(&Machine { config_file })?;
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(backups::read(&files)?.disabled())
 }

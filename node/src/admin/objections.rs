@@ -3,7 +3,7 @@
 
 use rules::change::{Head, OBSERVATION_LEVELS, Objection};
 use status::BLOCK_TIME_S;
-use status::phrasing::duration;
+use status::phrasing::{duration, finish_recovery_advice};
 use tezos::PublicKeyHash;
 
 const CONFIRM: &str = "run this command in a terminal without --yes instead, and confirm the warning \
@@ -76,11 +76,7 @@ pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
 fn fix(key: PublicKeyHash, objection: Objection) -> String {
     match objection {
         Objection::NoPreflight => "Run the command again.".to_owned(),
-        Objection::UnfinishedRecovery => format!(
-            "Run the recovery command again, in a terminal. If you no longer have the backup, run \
-             `quorate key disable {key}`. Once every other signer is off for good, `quorate key \
-             enroll` can then enable it with a new policy."
-        ),
+        Objection::UnfinishedRecovery => finish_recovery_advice(key),
         Objection::StoppedByMonitor
         | Objection::StoppedByOperator
         | Objection::StoppedForUnknownReason => format!(

@@ -7,6 +7,7 @@ use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
 use super::{attestations, delegate, lockout, losses, migration, refusals, registration};
+use crate::phrasing::finish_recovery_advice;
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
@@ -40,7 +41,7 @@ fn unfinished_recovery(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     Some(
         Problem::new(Code::KeyDisabled, severity, diagnosis)
             .with_key(key.hash)
-            .with_fix("Other keys may still be missing. Run the recovery command again."),
+            .with_fix(finish_recovery_advice(key.hash)),
     )
 }
 
@@ -162,10 +163,12 @@ fn no_enabled_key(facts: &Facts) -> Problem {
     if let Some(key) = last_used {
         // After a recovery, nothing tells the baker's key from a retired one.
         if key.last_signature_age_s().is_none() && facts.enrolled.len() > 1 {
-            return Problem::new(Code::KeyDisabled, Severity::Now, "All keys are disabled").with_command(
-                "Enable only those that your baker needs, and that no other signer has. To see them, run",
-                "quorate key list",
-            );
+            return Problem::new(Code::KeyDisabled, Severity::Now, "All keys are disabled")
+                .with_command(
+                    "Enable only those that your baker needs, and that no other signer has. To see \
+                 them, run",
+                    "quorate key list",
+                );
         }
         return disabled(key.hash, Severity::Now);
     }

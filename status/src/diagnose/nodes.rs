@@ -306,9 +306,6 @@ fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<
     let state = format!("cannot sign with {missing} of {} keys", node.can_sign.len());
     let problem = node_problem(node, Code::KeyMissing, severity, &state);
 
-    if node.role_undecided {
-        return Some(problem.with_fix(explain_withheld_keys(&node.name)));
-    }
     if let Some(fault) = node.keystore_fault() {
         return Some(problem.with_fix(format!("The node reports: {fault}")));
     }
@@ -320,6 +317,9 @@ fn missing_keys(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<
     }
     if node.unusable_keys().any(|key| facts.is_in_device(&key)) {
         return Some(problem.with_fix(format!("{}.", capitalize(NEEDS_DEVICE_ADVICE))));
+    }
+    if node.role_undecided {
+        return Some(problem.with_fix(explain_withheld_keys(&node.name)));
     }
     Some(problem.with_command(
         "`quorate key check` shows why. To copy a missing key (other than a threshold key), run \

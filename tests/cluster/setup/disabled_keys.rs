@@ -103,7 +103,8 @@ fn an_interrupted_recovery_leaves_a_stopped_key_and_can_be_finished_r39() {
         imports: Vec::new(),
     }));
     site.write(2, "step", &serde_json::to_string(&first_step).unwrap());
-    let commit = "curl --noproxy '*' -fsS --unix-socket data/admin.sock --json @step http://localhost/commands";
+    let commit = "curl --noproxy '*' -fsS --unix-socket data/admin.sock --json @step \
+                  http://localhost/commands";
     site.sh(2, commit).unwrap();
 
     assert!(!site.signs(2, 8_012_372));

@@ -14,12 +14,20 @@ use crate::operations::key::check::{Readiness, report_readiness};
 use crate::operations::key::enrolled;
 use crate::operations::next_steps::show_health;
 use crate::ui::prompt::singular_or_plural;
-use crate::ui::{Progress, Prompt};
+use crate::ui::{Progress, Prompt, output};
 
 /// Runs `quorate key send`, which also settles the role of a node that has joined without keys.
 pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     let status = machine.status().await?;
     let plan = Plan::new(machine, &status).await?;
+    for node in plan.recipients.iter().filter(|node| node.role_undecided) {
+        output::danger(&format!(
+            "{} may be replacing a voting-only node. To keep your keys off it, first run `quorate \
+             setup --signer none` there",
+            node.name
+        ));
+    }
+
     let confirmed_recipients = [];
     carry_out(machine, plan, &confirmed_recipients, prompt).await?;
     show_health(machine).await

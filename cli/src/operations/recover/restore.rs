@@ -75,19 +75,24 @@ pub(super) async fn restore(
 /// Returns the commands that the new cluster still needs for these keys.
 ///
 /// The placeholders come first, because until a disabled key is enrolled, a script could enroll it
-/// as a new one. The keys that can sign come last, so a recovery that signs has forgotten no stop.
+/// as a new one. Their policies come last, so that they mark the recovery as unfinished until then.
 pub(super) fn key_commands(keys: &[RecoveredKey], reports: &KeyReports) -> Vec<OperatorCommand> {
-    let commands_for = |enabled: bool| {
-        keys.iter()
-            .filter(move |key| key.enabled == enabled)
-            .flat_map(|key| key.commands(reports.enrolled_key(key.hash()).as_ref()))
-    };
+    let mut first = Vec::new();
+    let mut middle = Vec::new();
+    let mut last = Vec::new();
 
-    let (mut commands, rest): (Vec<_>, Vec<_>) =
-        commands_for(false).partition(|command| matches!(command, OperatorCommand::Enroll(_)));
-    commands.extend(rest);
-    commands.extend(commands_for(true));
-    commands
+    for key in keys {
+        for command in key.commands(reports.enrolled_key(key.hash()).as_ref()) {
+            if !key.enabled && matches!(command, OperatorCommand::Enroll(_)) {
+                first.push(command);
+            } else if matches!(command, OperatorCommand::Edit { .. }) {
+                last.push(command);
+            } else {
+                middle.push(command);
+            }
+        }
+    }
+    [first, middle, last].concat()
 }
 
 /// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.
@@ -214,7 +219,8 @@ pub(super) async fn explain_disabled_keys(node: &AdminClient, old: &OldCluster) 
             format!("run {enable} and `quorate key send`")
         } else {
             format!(
-                "run `quorate key import` or connect its keystore, and run {enable} and `quorate key send`"
+                "run `quorate key import` or connect its keystore, and run {enable} and \
+                 `quorate key send`"
             )
         };
         output::paragraph(&format!(
@@ -257,6 +263,48 @@ pub(super) fn describe(key: &RecoveredKey, reports: &KeyReports) -> String {
                 .map(|(chain, level)| format!("on {chain} from level {level}"))
                 .collect();
             format!("{hash} signs {}", chains.join(", "))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rules::command::{Action, ApplyOutcome, Edit, Proposal};
+    use rules::state::{EnrolledKey, State};
+    use tezos::{Curve, SecretKey};
+
+    use super::*;
+    use crate::keys_file;
+
+    #[test]
+    fn a_placeholder_marks_the_recovery_from_its_first_command_to_its_last_r39() {
+        let keys = [true, false, true, false, true].map(|enabled| {
+            let public_key = SecretKey::generate(Curve::Ed25519)
+                .unwrap()
+                .public_key()
+                .clone();
+            let chains = Chains::Any {
+                first_level: Level::ZERO,
+            };
+            RecoveredKey {
+                enrollment: keys_file::enrollment(public_key, chains, Edit::default()),
+                former_chains: Vec::new(),
+                enabled,
+            }
+        });
+        let commands = key_commands(&keys, &KeyReports::default());
+
+        let mut state = State::default();
+        for command in &commands {
+            let action = Action::Command(command.clone());
+            let outcome = rules::apply(&mut state, &Proposal { at_s: 0, action });
+            assert!(matches!(outcome, ApplyOutcome::Applied { .. }));
+
+            let is_marked = state.keys.values().any(EnrolledKey::is_placeholder);
+            assert_eq!(is_marked, Some(command) != commands.last());
+        }
+        for key in keys {
+            assert_eq!(state.keys[&key.hash()].enabled, key.enabled);
         }
     }
 }
