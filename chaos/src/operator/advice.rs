@@ -80,6 +80,8 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
     match text(finding, "/code") {
         // This quotes the reply to a past request, whose advice may be outdated.
         "not_signed" => Vec::new(),
+        // Its command starts with `quorate setup`, but only adds a monitoring URL.
+        "no_alert" => Vec::new(),
         "old_signer" => vec![Advice::StopOldSigner],
         "removed" if list(finding, "/commands") == ["quorate erase"] => vec![Advice::Erase],
         // An old node that isn't running has the same code, but comes with a command to forget it.
@@ -144,6 +146,7 @@ mod tests {
             { "code": "old_signer" },
             { "code": "rival", "what": "10.0.0.2 has the key", "next": "Then switch it off." },
             { "code": "not_signed", "what": "Run `quorate key enable`" },
+            { "code": "no_alert", "commands": ["quorate setup --heartbeat-url URL"] },
             { "code": "one_node", "next": "Run:", "commands": ["quorate setup"] },
             { "code": "no_key", "next": "Run:", "commands": ["quorate setup"] },
         ]}]});
