@@ -17,8 +17,12 @@ const BURST: &str = "e2e::deploy::load_balancers::haproxy_queues_a_burst";
 /// These keep a core busy, unless they are also in [`IDLES`].
 const COMPUTES: &[&str] = &[MUTANTS, BURST, "scenarios::", "simulation::", "examples"];
 
-/// These run three real nodes under load, whose requests time out without enough CPU time.
-const NEEDS_CPU: &[&str] = &[BURST, "scenarios::run::"];
+/// These run real nodes whose requests or HSM logins time out without enough CPU time.
+const NEEDS_CPU: &[&str] = &[
+    BURST,
+    "scenarios::run::",
+    "e2e::cluster::setup::copyable_key",
+];
 
 /// These spend most of their time waiting for a timeout.
 const IDLES: &[&str] = &[
