@@ -78,10 +78,9 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
     let advice = advice_in(&parts.join(" "));
 
     match text(finding, "/code") {
-        // This quotes the reply to a past request, whose advice may be outdated.
-        "not_signed" => Vec::new(),
-        // Its command starts with `quorate setup`, but only adds a monitoring URL.
-        "no_alert" => Vec::new(),
+        // The first quotes the reply to a past request, whose advice may be outdated. The second's
+        // command starts with `quorate setup`, but only adds a monitoring URL.
+        "not_signed" | "no_alert" => Vec::new(),
         "old_signer" => vec![Advice::StopOldSigner],
         "removed" if list(finding, "/commands") == ["quorate erase"] => vec![Advice::Erase],
         // An old node that isn't running has the same code, but comes with a command to forget it.

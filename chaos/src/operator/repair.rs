@@ -176,6 +176,7 @@ impl Operator<'_> {
             self.begin("the repair");
             let mut options = self.all_advice()?;
             options.extend(self.baker_host_advice());
+            self.ignore_lost_earlier_nodes(&mut options);
             // Starting nodes doesn't count as the round's one action.
             for (_, number) in options.extract_if(.., |(advice, _)| *advice == Advice::Start) {
                 if let Some(machine) = lab.machine(number) {
@@ -207,6 +208,19 @@ impl Operator<'_> {
             self.report_failed_repair(&tried);
         }
         Ok(())
+    }
+
+    /// Version 0.6.0 can't tell that its cluster was recovered elsewhere, and advises bringing back
+    /// the very peers that the new cluster wants off. The manual says to shut such a node down.
+    fn ignore_lost_earlier_nodes(&self, options: &mut Vec<(Advice, u8)>) {
+        for machine in &self.lab.machines {
+            let is_lost = options
+                .iter()
+                .any(|(advice, _)| *advice == Advice::SwitchOff(machine.number));
+            if is_lost && machine.state().is_earlier {
+                options.retain(|(_, adviser)| *adviser != machine.number);
+            }
+        }
     }
 
     /// Stands in for `quorate check` on the baker host, which the lab doesn't have. If none of the
