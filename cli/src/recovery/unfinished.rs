@@ -9,7 +9,6 @@ use tezos::PublicKeyHash;
 
 use super::{backups, recovery_files};
 use crate::Result;
-use crate::keys_file::plan::to_state;
 use crate::local::machine::Machine;
 
 /// Refuses if one of these keys isn't enrolled, and may be part of an interrupted recovery.
@@ -44,8 +43,12 @@ pub(crate) fn check_can_enroll(
 
 /// Returns a key that shows every node that a recovery is unfinished.
 pub(crate) fn find_placeholder(reports: &KeyReports) -> Option<PublicKeyHash> {
-    let mut keys = to_state(reports).keys.into_iter();
-    keys.find_map(|(hash, key)| key.is_placeholder().then_some(hash))
+    reports.keys.iter().find_map(|key| {
+        let policy = &key.enrolled.as_ref()?.policy;
+        policy
+            .is_placeholder_for(&key.public_key)
+            .then_some(key.public_key_hash)
+    })
 }
 
 /// Returns the disabled keys of a guided recovery that was started on this machine. The enabled ones
