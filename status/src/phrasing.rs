@@ -75,8 +75,9 @@ pub fn authorized_key_options<'a>(keys: impl IntoIterator<Item = &'a PublicKey>)
 /// Says how to give a recovery's placeholder its policy.
 pub fn finish_recovery_advice(key: PublicKeyHash) -> String {
     format!(
-        "Run the recovery command again, in a terminal. If no backup has the policy of {key}, \
-         declare it with `enabled = false` in a keys file, and run `quorate key apply`."
+        "Run the recovery command again, in a terminal, because other keys may be missing too. If \
+         that isn't possible, declare only {key} in a keys file, with `enabled = false`, and run \
+         `quorate key apply`."
     )
 }
 

@@ -78,8 +78,8 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
     let advice = advice_in(&parts.join(" "));
 
     match text(finding, "/code") {
-        // The first quotes the reply to a past request, whose advice may be outdated. The second's
-        // command starts with `quorate setup`, but only adds a monitoring URL.
+        // `not_signed` quotes the reply to a past request, whose advice may be outdated. The command
+        // for `no_alert` starts with `quorate setup`, but only adds a monitoring URL.
         "not_signed" | "no_alert" => Vec::new(),
         "old_signer" => vec![Advice::StopOldSigner],
         "removed" if list(finding, "/commands") == ["quorate erase"] => vec![Advice::Erase],

@@ -20,6 +20,7 @@ mod start;
 
 use std::path::PathBuf;
 
+use node::exit::ExitError;
 use status::Status;
 
 use self::first_run::Answers;
@@ -136,6 +137,15 @@ impl Setup {
                 recovery_files::archive(machine)?;
             }
             if self.goal == Goal::Recovery && !self.has_backups(machine)? {
+                if placeholder.is_some() {
+                    return Err(ExitError::failed(format!(
+                        "this cluster has an unfinished recovery. To finish it, run `quorate \
+                         recover --backup DIR`. The machine that started it keeps the backups in \
+                         {} or {}.",
+                        machine.path_in_config_dir("recovering").display(),
+                        machine.path_in_config_dir("recovered-N").display()
+                    )));
+                }
                 output::paragraph("This cluster has a quorum, so there is nothing to recover.");
                 return next_steps::show_status(machine, status);
             }

@@ -41,7 +41,8 @@ pub(crate) fn check_can_enroll(
     )))
 }
 
-/// Returns a key that shows every node that a recovery is unfinished.
+/// Returns a placeholder, if any. It is replicated, so every node can tell that a recovery is
+/// unfinished.
 pub(crate) fn find_placeholder(reports: &KeyReports) -> Option<PublicKeyHash> {
     reports.keys.iter().find_map(|key| {
         let policy = &key.enrolled.as_ref()?.policy;

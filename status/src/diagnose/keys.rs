@@ -166,7 +166,7 @@ fn no_enabled_key(facts: &Facts) -> Problem {
             return Problem::new(Code::KeyDisabled, Severity::Now, "All keys are disabled")
                 .with_command(
                     "Enable only those that your baker needs, and that no other signer has. To see \
-                 them, run",
+                     them, run",
                     "quorate key list",
                 );
         }

@@ -115,6 +115,7 @@ fn an_interrupted_recovery_leaves_a_stopped_key_and_can_be_finished_r39() {
     );
     site.fails_with(2, "key edit $BAKER --add-kind block --yes", "safety stop");
     site.fails_with(2, "key enroll $CLIENT_KEY --yes", "unfinished recovery");
+    site.fails_with(2, "recover --yes", "recover --backup DIR");
     site.wait_for_problem(
         2,
         "cluster status",

@@ -22,8 +22,8 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     let plan = Plan::new(machine, &status).await?;
     for node in plan.recipients.iter().filter(|node| node.role_undecided) {
         output::danger(&format!(
-            "{} may be replacing a voting-only node. To keep your keys off it, first run `quorate \
-             setup --signer none` there",
+            "{} may be replacing a voting-only node, and is about to receive your keys. `quorate \
+             setup --signer none` makes it voting-only, if you run that there beforehand",
             node.name
         ));
     }
