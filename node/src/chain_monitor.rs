@@ -3,8 +3,9 @@
 //! Only the leader polls octez-node. Its records reach the other nodes in status messages, so every
 //! node can display them and the next leader can continue from them.
 //!
-//! The records hold up to three things per key: a [stop record](StopRecord), a
-//! [tally](crate::hello::tally::Tally) and a *finding*, which is proof of another signer.
+//! The records hold up to four things per key: a [stop record](StopRecord), a
+//! [tally](crate::hello::tally::Tally), a [baker host's report](crate::hello::BakerReadiness) and a
+//! *finding*, which is proof of another signer.
 //!
 //! **Invariant:** nothing here authorizes a signature. The only changes to the replicated state are
 //! to disable a key and to close a level, which require a valid signature that this cluster can't
@@ -92,6 +93,16 @@ impl ChainMonitor {
         }
     }
 
+    /// Records a baker host's report on whether its baker can use an enrolled key.
+    pub(crate) fn note_readiness(&self, key: PublicKeyHash, is_ready: bool) {
+        let mut records = self.shared.records.lock();
+        let report = records.readiness.entry(key).or_default();
+        if report.is_ready != is_ready {
+            report.version = report.version.saturating_add(1);
+            report.is_ready = is_ready;
+        }
+    }
+
     /// Waits until this node has found another signer.
     pub(crate) async fn wait_for_finding(&self) {
         self.shared.new_finding.notified().await;
@@ -126,6 +137,11 @@ impl ChainMonitor {
             if known.is_none_or(|known| known.generation < proof.generation) {
                 own.findings.insert(key, proof);
             }
+        }
+
+        for (key, report) in other.readiness {
+            let known = own.readiness.entry(key).or_default();
+            *known = report.max(*known);
         }
 
         for (key, tally) in other.tallies {

@@ -7,6 +7,7 @@ use hsm::{HsmError, HsmErrorKind};
 pub use raft_store::cause::Cause;
 use raft_store::data_dir::{DataDirError, REPLACE_ADVICE};
 use status::manual;
+use tezos::sanitize::shell_quote;
 
 /// An exit code, following `sysexits.h`. The systemd unit doesn't restart the node after 64, 65, 66
 /// or 77, because it would only fail the same way again.
@@ -60,6 +61,16 @@ pub struct ExitError {
 }
 
 impl ExitError {
+    /// Returns the error for a command that only root can run.
+    pub fn needs_root() -> Self {
+        let words: Vec<_> = std::env::args_os().skip(1).map(shell_quote).collect();
+        let message = format!(
+            "this command requires root. Run: sudo quorate {}",
+            words.join(" ")
+        );
+        Self::new(Exit::Config, message)
+    }
+
     pub fn new(exit: Exit, message: impl Display) -> Self {
         Self {
             exit,

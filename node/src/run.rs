@@ -224,12 +224,16 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         times: config.times,
         metrics,
         head,
+        chain_monitor: observer.chain_monitor.clone(),
     };
     tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
     let cause = wait_and_drain(&observer, &drain, &mut signals).await?;
     tasks.shutdown().await;
+    if let Err(error) = observer.save_records() {
+        tracing::warn!(%error, "cannot save a file in the data directory");
+    }
     std::fs::remove_file(&socket).ok();
     tracing::info!("stopped");
 

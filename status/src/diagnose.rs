@@ -19,6 +19,7 @@ mod losses;
 mod migration;
 mod nodes;
 mod other_signers;
+mod readiness;
 mod refusals;
 pub(crate) mod registration;
 mod settings;
@@ -29,7 +30,7 @@ use std::collections::BTreeSet;
 
 use tezos::PublicKeyHash;
 
-pub(crate) use self::activation::activation_notice;
+pub(crate) use self::activation::{activation, activation_notice};
 pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
 pub use self::nodes::unknown_members_fix;

@@ -16,7 +16,7 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-pub use self::key::{Delegate, DelegateKey, KeyFacts};
+pub use self::key::{Activation, Delegate, DelegateKey, KeyFacts};
 pub use self::misses::{BakerMisses, LostBlocks, RecentMisses};
 pub use self::node::{NodeFacts, NodeReport, Role, StuckReason, UnreachableReason};
 use crate::{Attribution, Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival, Topic};

@@ -85,6 +85,7 @@ labels! {
         Deactivated = "deactivated",
         KeyNeeded = "key_needed",
         CompanionUnregistered = "companion_unregistered",
+        BakerNotReady = "baker_not_ready",
         Certificate = "certificate",
         UnknownMessage = "unknown_message",
         Refused = "refused",

@@ -12,6 +12,7 @@ mod facts;
 mod headline;
 mod labels;
 pub mod manual;
+mod migration;
 mod node_diagnostics;
 mod overview;
 mod page;
@@ -29,11 +30,12 @@ pub use diagnose::{
     diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
 };
 pub use facts::{
-    BLOCK_TIME_S, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks, NodeFacts,
-    NodeReport, RecentMisses, Role, StuckReason, UnreachableReason,
+    Activation, BLOCK_TIME_S, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks,
+    NodeFacts, NodeReport, RecentMisses, Role, StuckReason, UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};
+pub use migration::{KeyHistory, OwnKey, Phase};
 pub use node_diagnostics::{
     Attribution, DrillHistory, Fault, NodeDiagnostics, OpenInvitation, RejectedRequest,
     RejectionStats, SigningLatency,

@@ -112,7 +112,11 @@ impl Overview {
         for problem in &mut self.problems {
             let is_local = matches!(
                 problem.code,
-                Code::BakerSilent | Code::BakerBehind | Code::Balancer | Code::NotAsked
+                Code::BakerSilent
+                    | Code::BakerBehind
+                    | Code::BakerNotReady
+                    | Code::Balancer
+                    | Code::NotAsked
             );
             let fix = if problem.code == Code::Migrating {
                 "Keep your current signer running. `quorate status` on a node shows the next step."

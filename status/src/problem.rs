@@ -74,8 +74,14 @@ impl Problem {
     /// Adds a fix that leads up to a command. A colon is appended to `fix`.
     #[must_use]
     pub fn with_command(self, fix: impl fmt::Display, command: impl Into<String>) -> Self {
+        self.with_commands(fix, vec![command.into()])
+    }
+
+    /// Like `with_command`. Each command has its own line, so that `sudo` can precede it.
+    #[must_use]
+    pub fn with_commands(self, fix: impl fmt::Display, commands: Vec<String>) -> Self {
         Self {
-            commands: vec![command.into()],
+            commands,
             ..self.with_fix(format!("{fix}:"))
         }
     }
@@ -142,7 +148,7 @@ impl fmt::Display for Problem {
             write!(out, ". {}", self.fix)?;
         }
         if !self.commands.is_empty() {
-            write!(out, " `{}`", self.commands.join(" && "))?;
+            write!(out, " `{}`", self.commands.join("`, `"))?;
         }
         Ok(())
     }

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::registration::is_unregistered;
-use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
+use crate::diagnose::{activation, activation_notice, bakers, diagnose, load_balancers};
 use crate::phrasing::count_noun;
 use crate::{
-    Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason, RejectedRequest, Severity,
+    Activation, Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason,
+    RejectedRequest, Severity,
 };
 
 /// Limits problems of one kind, which would otherwise bury the rest in a cluster with many keys.
@@ -229,6 +230,8 @@ pub struct KeyCycleStats {
     pub denunciations: u32,
     /// Proof of another signer, for as long as it keeps the key disabled.
     pub other_signer: Option<OtherSignerProof>,
+    /// When the key becomes active, if it is pending.
+    pub activation: Option<Activation>,
     /// The key's urgent problem and its fix.
     pub problem: Option<String>,
 }
@@ -245,6 +248,7 @@ impl KeyCycleStats {
             bakers: key.last_level_by_baker.clone(),
             denunciations: key.denunciations,
             other_signer: reason_for_stop(key).cloned(),
+            activation: activation(facts, key),
             problem: problem.map(Problem::to_string),
         }
     }

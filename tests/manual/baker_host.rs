@@ -100,7 +100,7 @@ fn migrate_back(host: &BakerHost) {
     host.assert_fails(step("## 5. Start"), "lacks the export");
     host.paste("rm $OLD/attestation_high_watermarks; ! systemctl is-active $SIGNER $BAKER");
 
-    for marker in ["## 2. Disable", "## 3. Export", "## 5. Start"] {
+    for marker in ["## 3. Disable", "## 4. Export", "## 5. Start"] {
         host.paste(step(marker));
     }
     assert!(host.attest(1).ends_with(" old"));
@@ -152,8 +152,8 @@ async fn a_tz4_baker_migrates_to_quorate_and_back_r42() {
     host.paste(step("For a system service"));
     finish_migration(&host);
 
-    host.paste(step("## 1. Stop the baker and"));
-    host.assert_fails(step("## 3. Export"), "still enabled");
+    host.paste(step("## 2. Stop the baker and the load"));
+    host.assert_fails(step("## 4. Export"), "still enabled");
     migrate_back(&host);
     host.assert_fails("quorate key enable $KEY --yes", "still serving");
     let exported = host.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
@@ -253,11 +253,11 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
 
     // octez-signer has never held this key, so migrating back must import it.
     host.paste(&format!("{}KEY={hash}", step("Set these variables")));
-    host.paste(step("## 1. Stop the baker and"));
+    host.paste(step("## 2. Stop the baker and the load"));
     let secret = "grep -o 'unencrypted:edsk[^\"]*' $WALLET/before-quorate-1/secret_keys";
     host.paste(&format!(
-        "{secret} | {{\n{}}}",
-        step("## 4. Import any missing")
+        "(echo; {secret}) | {{\n{}}}",
+        step("## 1. Import any missing")
     ));
     migrate_back(&host);
 }
@@ -391,4 +391,47 @@ async fn the_rotation_recipe_of_0_7_0_still_works() {
         assert!(host.attest(1).ends_with("quorate"), "{block}");
     }
     activate(&host, &new);
+}
+
+#[tokio::test]
+#[ignore = "in test-rest; needs root and systemd-nspawn"]
+async fn a_baker_is_ready_only_once_it_has_loaded_its_new_keys() {
+    let mut host = BakerHost::new();
+    let (baker, hash) = key(Curve::Ed25519);
+    let new = prepare_keys(&host).map(|(_, key)| key.public_key().hash());
+    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
+    host.start("packages", &hash).await;
+    let restart_with = |aliases: &str| {
+        host.paste(&format!(
+            "echo BAKER_KEY={aliases} >>/etc/default/octez-baker; systemctl restart $BAKER"
+        ));
+        host.attest(1);
+    };
+    let wait_for_report = |is_ready: bool| {
+        units::wait_until(
+            &host,
+            &format!("grep -q {is_ready} /volumes/quorate/readiness.json"),
+        );
+    };
+
+    host.paste(&format!(
+        "quorate key rotate /prepared --baker {hash} --authorized-key none --yes &&
+        quorate connect 127.0.0.2 --key {} --key {} --yes",
+        new[0], new[1]
+    ));
+    wait_for_report(true);
+
+    restart_with(&new[0].to_string());
+    assert!(host.check().contains("omits baker, which is still active"));
+    restart_with("baker");
+    assert!(host.check().contains("add that key to its command line"));
+    wait_for_report(false);
+
+    restart_with("");
+    host.paste("touch $WALLET/*");
+    assert!(!host.check().contains("Ready: "));
+
+    restart_with("");
+    assert!(host.check().contains("Ready: your baker can use"));
+    wait_for_report(true);
 }

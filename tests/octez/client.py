@@ -91,6 +91,9 @@ def use_protocol(wallet: Wallet, words: list[str]) -> bool:
             public = new.removeprefix("text:unencrypted:") if new.startswith("text:") else wallet.publics[new]["key"]
             manage(name, 114 if role == "consensus" else 115, keys.binary(public) + b"\xff\0\0\0\x60" + keys.decode(proof, 96))
             Path("/chain", f"pending-{role}").write_text(f"{keys.hash_of(public)} {proof}")
+            cycle = wallet.rpc("/chains/main/blocks/head/helpers/current_level")["cycle"]
+            with Path("/chain/registrations").open("a") as file:
+                file.write(f"{role} {keys.hash_of(public)} {cycle + 3}\n")
         case _:
             return False
     return True

@@ -11,6 +11,7 @@ install -d -m 777 /chain
 echo 500 >/chain/level
 echo "$2" | tee /chain/baker >/chain/keys
 install -m 666 /dev/null /chain/baked
+install -m 666 /dev/null /chain/registrations
 shift 2
 
 user() { # user NAME HOME

@@ -1,9 +1,10 @@
 """octez-node, on Mainnet with one baker. Tests write its chain into files:
 
-/chain/level          the head. With /chain/seconds, it rises by one in that time
+/chain/level          the head. With /chain/seconds, it rises by one in that time, counted from when it was written
+/chain/cycle          the number of levels in a cycle, if it isn't Mainnet's
 /chain/baker          the address of the baker
-/chain/keys           its active consensus key, and the companion of that
-/chain/pending-ROLE   a key that was registered, and becomes active in cycle 3
+/chain/keys           its first consensus key, and the companion of that
+/chain/registrations  a line for each later key: its role, its hash, and the cycle in which it becomes active
 """
 
 import json
@@ -21,7 +22,6 @@ CHAIN, MAINNET = Path("/chain"), "NetXdQprcVkpaWU"
 ALLOWED = [
     line.replace("/**", "(/.+)?").replace("/*", "/[^/]+") for line in (Path(__file__).parent / "access-list.txt").read_text().splitlines()
 ]
-STARTED = time.time()
 attested: dict[int, str] = {}
 
 
@@ -69,7 +69,7 @@ def answer_if_allowed(request: str, body: Any) -> tuple[int, object]:
 
 def answer(request: str, body: Any) -> tuple[int, object]:
     level, seconds = int((CHAIN / "level").read_text()), CHAIN / "seconds"
-    level += int((time.time() - STARTED) / float(seconds.read_text())) if seconds.exists() else 0
+    level += int((time.time() - (CHAIN / "level").stat().st_mtime) / float(seconds.read_text())) if seconds.exists() else 0
     match request.split("/"):
         case ["GET ", "version"]:
             return 200, {"network_version": {"chain_name": "TEZOS_MAINNET"}}
@@ -92,19 +92,25 @@ def answer(request: str, body: Any) -> tuple[int, object]:
 
 
 def of_block(level: int, path: list[str]) -> tuple[int, object]:
-    active = (CHAIN / "keys").read_text().split()
-    if level >= 3 * 14400 and (CHAIN / "pending-consensus").exists():
-        files = [CHAIN / "pending-consensus", CHAIN / "pending-companion"]
-        active = [file.read_text().split()[0] for file in files if file.exists()]
+    length = int((CHAIN / "cycle").read_text()) if (CHAIN / "cycle").exists() else 14400
+    cycle, position = divmod(level, length)
+    file = CHAIN / "registrations"
+    registrations = [line.split() for line in file.read_text().splitlines()] if file.exists() else []
 
-    def registered(role: str, keys: list[str]) -> object:
-        file = CHAIN / f"pending-{role}"
-        pending = [key for key in (file.read_text().split()[:1] if file.exists() else []) if key not in keys]
-        return {"active": {"pkh": keys[0]} if keys else None, "pendings": [{"cycle": 3, "pkh": key} for key in pending]}
+    active = dict(zip(("consensus", "companion"), (CHAIN / "keys").read_text().split(), strict=False))
+    active |= {role: key for role, key, start in registrations if int(start) <= cycle}
+
+    def registered(wanted: str) -> object:
+        pending = [
+            {"cycle": int(start), "pkh": key}
+            for role, key, start in registrations
+            if role == wanted and int(start) > cycle and key != active.get(role)
+        ]
+        return {"active": {"pkh": active[wanted]} if wanted in active else None, "pendings": pending}
 
     delegate = {
-        "consensus_key": registered("consensus", active[:1]),
-        "companion_key": registered("companion", active[1:]),
+        "consensus_key": registered("consensus"),
+        "companion_key": registered("companion"),
         "participation": {"missed_levels": 0},
         "denunciations": [],
         "deactivated": False,
@@ -113,11 +119,11 @@ def of_block(level: int, path: list[str]) -> tuple[int, object]:
         case ["operations", "0"]:
             return 200, [{"contents": [{"metadata": {"consensus_key": key}}]} for key in filter(None, [attested.get(level - 1)])]
         case ["helpers", "current_level"]:
-            return 200, {"level": level, "cycle": level // 14400, "cycle_position": level % 14400}
+            return 200, {"level": level, "cycle": cycle, "cycle_position": position}
         case ["context", "constants"]:
-            return 200, {"blocks_per_cycle": 14400}
+            return 200, {"blocks_per_cycle": length}
         case ["helpers", "validators"]:
-            return 200, active
+            return 200, list(active.values())
         case ["votes", "current_period"]:
             return 200, {"voting_period": {"kind": "proposal"}, "remaining": 9}
         case ["context", "delegates", key, *field]:

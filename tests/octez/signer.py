@@ -14,6 +14,10 @@ def main(words: list[str]) -> None:
         return
     for file in wallet.directory.iterdir():
         file.open("r+").close()
+    # It decrypts every key at launch, so a service needs a password file.
+    for secret in wallet.secrets.values():
+        if secret.startswith("encrypted:"):
+            wallet.public_key(secret)
     host, ports = (take(words, "-a", "--address") or ["localhost"])[0], take(words, "-p", "--port")
     publics = {key: wallet.publics[name]["key"] for name, key in wallet.hashes.items()}
 
@@ -23,7 +27,7 @@ def main(words: list[str]) -> None:
             return (200, {}) if key == "authorized_keys" else (500, [])
         return 200, {"signature": OLD} if body else {"public_key": publics[key]}
 
-    match words:
+    match [word for word in words if word != "--check-high-watermark"]:
         case ["launch", "http", "signer"]:
             serve(f"{host}:{(ports or ['6732'])[0]}", answer).serve_forever()
         case ["launch", "socket", "signer"]:

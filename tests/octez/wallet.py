@@ -9,11 +9,12 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
+import encrypted
 import keys
 
 # The signature of the stand-in for octez-signer, and of a key that the wallet has.
 OLD = "old"
-NAMES = {"-d": "--base-dir", "-c": "--config-file", "-E": "--endpoint", "-R": "--remote-signer"}
+NAMES = {"-d": "--base-dir", "-c": "--config-file", "-E": "--endpoint", "-R": "--remote-signer", "-f": "--password-filename"}
 
 
 def call(url: str, body: object = None) -> Any:
@@ -70,6 +71,7 @@ class Wallet:
         self.directory = Path(config.get("base_dir", directory))
         self.endpoint = options.get("--endpoint") or config.get("endpoint", "http://localhost:8732")
         self.remote = options.get("--remote-signer") or signer_from_environment() or config.get("remote_signer", "")
+        self.password_file = options.get("--password-filename")
         self.secrets, self.publics, self.hashes = map(self.read, ("secret_keys", "public_keys", "public_key_hashs"))
 
     def read(self, file: str) -> dict[str, Any]:
@@ -108,6 +110,8 @@ class Wallet:
         base, _, key = locator.rpartition("/")
         if locator.startswith("http:"):
             return str(call(f"{base}/keys/{key}")["public_key"])
+        if locator.startswith("encrypted:BLesk"):
+            return encrypted.public_key(locator, self.password_file)
         return keys.public_of(locator)
 
     def sign(self, name: str, message: bytes) -> str:

@@ -411,6 +411,16 @@ impl<'a> WalletClient<'a> {
         self.can_sign_with(key) || self.needed_keys.iter().any(|needed| needed.hash == key)
     }
 
+    /// Returns whether the chain lists its delegates' keys, and this isn't one of them.
+    pub(crate) fn bakes_without(&self, key: PublicKeyHash) -> bool {
+        let mut registered = self
+            .needed_keys
+            .iter()
+            .chain(&self.keys_elsewhere)
+            .peekable();
+        registered.peek().is_some() && registered.all(|registered| registered.hash != key)
+    }
+
     /// Returns the alias under which to import a key.
     pub(crate) fn alias_for(&self, key: PublicKeyHash) -> String {
         let known = self.aliases.iter().find(|alias| alias.key == key);

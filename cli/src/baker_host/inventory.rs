@@ -17,6 +17,7 @@ pub(crate) struct HostInventory {
     pub(crate) connections: Vec<Connection>,
     pub(crate) programs: Vec<Program>,
     pub(crate) unidentified_units: Vec<UnidentifiedUnit>,
+    pub(crate) unidentified_signers: Vec<NotInspected>,
     /// What the search couldn't look at.
     pub(crate) gaps: Vec<NotInspected>,
 }
@@ -44,6 +45,7 @@ impl HostInventory {
             connections,
             programs: survey.programs,
             unidentified_units: survey.unidentified_units,
+            unidentified_signers: survey.unidentified_signers,
             gaps: survey.gaps,
         }
     }

@@ -13,6 +13,7 @@ use tezos::PublicKeyHash;
 
 use super::client::{WalletClient, is_other_chain};
 use super::connection::Connection;
+use crate::local::http::get;
 
 /// Limits the requests to octez-node for a wallet with a large address book.
 const DELEGATE_LOOKUPS_MAX: usize = 16;
@@ -44,6 +45,24 @@ pub(crate) async fn find_needed_keys(
             client.keys_elsewhere = elsewhere;
         });
     join_all(lookups).await;
+}
+
+/// Like [`find_needed_keys`], for a cluster that we know only by the URL of its load balancer.
+pub(crate) async fn find_needed_keys_at(client: &mut WalletClient<'_>, url: &str) {
+    if client.chain().await.is_none() {
+        return;
+    }
+
+    let mut delegates = look_up_delegates(client, &[]).await;
+    delegates.retain(|_, keys| keys.iter().any(|key| client.can_sign_with(key.hash)));
+    for key in delegates.into_values().flatten() {
+        let response = get(&format!("{url}/keys/{}", key.hash), None).await;
+        if response.is_ok_and(|response| response.status == 200) {
+            client.needed_keys.push(key);
+        } else {
+            client.keys_elsewhere.push(key);
+        }
+    }
 }
 
 /// `in_use` are the keys in the wallets of this host's bakers.

@@ -231,18 +231,21 @@ fn enable(unit: &str, start_verb: &str) -> Result<()> {
 
 /// Explains how to make this host forget the slot's cluster.
 pub(crate) fn how_to_disconnect(slot: &ConnectionSlot, machine: &Machine) -> String {
-    let mut command = format!(
-        "rm -f {}* {} {}",
+    let mut commands = vec![format!(
+        "`rm -f {}* {} {}`",
         shell_quote(slot.haproxy_file("cfg")),
         shell_quote(slot.record_file()),
         shell_quote(slot.additions_file())
-    );
+    )];
     if uses_systemd(machine) {
-        command = format!("{command} && systemctl disable --now {}", slot.unit_name());
+        commands.push(format!("`systemctl disable --now {}`", slot.unit_name()));
     } else if let Some(daemon) = haproxy_daemon(slot) {
-        command = format!("{command} && kill {}", daemon.pid);
+        commands.push(format!("`kill {}`", daemon.pid));
     }
-    format!("If you have retired that cluster, disconnect it with `{command}`.")
+    format!(
+        "If you have retired that cluster, disconnect it with {}.",
+        commands.join(" and ")
+    )
 }
 
 #[cfg(test)]

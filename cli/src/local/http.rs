@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Limited};
 use node::http_client;
 use node::peers::resolver::Resolver;
 use reqwest::redirect::Policy;
-use reqwest::{Client, Url};
+use reqwest::{Client, Method, Url};
 
 /// In a request, this header asks our HAProxy for a specific node. In a response, it names the node
 /// that served the request.
@@ -29,7 +29,16 @@ pub(crate) struct HttpResponse {
 ///
 /// The error is a short diagnosis, such as "connection refused".
 pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<HttpResponse, String> {
-    let mut request = client_for(url).await?.get(url);
+    send(Method::GET, url, node).await
+}
+
+/// Like [`get`], for any request without a body.
+pub(crate) async fn send(
+    method: Method,
+    url: &str,
+    node: Option<&str>,
+) -> Result<HttpResponse, String> {
+    let mut request = client_for(url).await?.request(method, url);
     if let Some(node) = node {
         request = request.header(NODE_HEADER, node);
     }

@@ -54,7 +54,7 @@ impl Machine {
         if (machine.uses_standard_paths() || machine.is_data_dir_forbidden())
             && !geteuid().is_root()
         {
-            return Err(user::needs_root());
+            return Err(ExitError::needs_root());
         }
 
         harden()?;

@@ -257,8 +257,13 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
 
     let survey = Survey::visible();
     let mut scan = Scan::from_detected(&search(&survey.programs, named, keys, node).await, named);
-    scan.possible_signers
-        .extend(survey.gaps.iter().map(ToString::to_string));
+    scan.possible_signers.extend(
+        survey
+            .gaps
+            .iter()
+            .chain(&survey.unidentified_signers)
+            .map(ToString::to_string),
+    );
     let exposed = node.signers.iter().filter_map(diagnose_exposure);
     scan.conflicting_signers.splice(
         ..0,

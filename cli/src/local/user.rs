@@ -170,18 +170,6 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
     }
 }
 
-/// Returns the error for a command that only root can run.
-pub(crate) fn needs_root() -> ExitError {
-    let words: Vec<_> = std::env::args_os().skip(1).map(shell_quote).collect();
-    ExitError::new(
-        Exit::Config,
-        format!(
-            "this command requires root. Run: sudo quorate {}",
-            words.join(" ")
-        ),
-    )
-}
-
 fn wrong_user_error(dir: &Path) -> ExitError {
     let we_own_dir = fs::metadata(dir).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw());
     let dir = shell_quote(dir);

@@ -21,6 +21,7 @@ mod other_bakers;
 pub(crate) mod outage;
 mod permissions;
 pub(crate) mod ports;
+mod readiness;
 mod remote_cluster;
 mod replaced_signer;
 pub(crate) mod report;

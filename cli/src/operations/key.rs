@@ -23,6 +23,7 @@ pub(crate) mod node_names;
 pub(crate) mod observation_period;
 pub(crate) mod parse;
 pub(crate) mod passwords;
+pub(crate) mod pending;
 pub(crate) mod policy_edit;
 pub(crate) mod registration;
 pub(crate) mod seal;

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use rules::NodeId;
 use rules::change::{ChainViews, Intent};
 use rules::names::Address;
-use rules::state::{EnrolledKey, HighWatermark, KeyRole, Policy, SignatureMode, WatermarkState};
+use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
 use serde::{Deserialize, Serialize};
+use status::{DelegateKey, KeyHistory, OwnKey, Phase};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 
 use crate::cluster::Cluster;
@@ -68,6 +69,16 @@ pub struct KeyReports {
 }
 
 impl KeyReports {
+    /// Returns the phase of a delegate's migration to the enabled keys.
+    pub fn phase(&self, manager: PublicKeyHash, registered: &[DelegateKey]) -> Phase {
+        let ours: Vec<_> = self
+            .enabled()
+            .into_iter()
+            .filter_map(|hash| self.enrolled(hash)?.to_own_key(hash))
+            .collect();
+        Phase::of(&ours, manager, registered)
+    }
+
     /// Returns the mode for a key whose operator names none. An enrolled key never enters or leaves
     /// the automatic mode by default.
     pub fn default_signature_mode(&self, key: PublicKeyHash) -> SignatureMode {
@@ -182,9 +193,16 @@ impl KeyPolicyReport {
         }
     }
 
-    /// Returns whether this is a consensus or companion key that has never been used.
-    pub fn is_new_key(&self) -> bool {
-        self.policy.role != KeyRole::Baker && self.watermarks.is_empty()
+    /// Describes the key for [`Phase::of`].
+    pub fn to_own_key(&self, hash: PublicKeyHash) -> Option<OwnKey> {
+        let history = if self.watermarks.is_empty() {
+            KeyHistory::Unused
+        } else if self.watermarks.iter().all(|watermark| watermark.closed) {
+            KeyHistory::Unknown
+        } else {
+            KeyHistory::Signed
+        };
+        OwnKey::if_baking(hash, &self.policy, history)
     }
 
     /// Fills in the signatures that an automatic key hasn't recorded. Its JSON says `recorded`, so

@@ -5,7 +5,7 @@ use tezos::PublicKeyHash;
 
 use super::error::RequestError;
 
-/// A route of octez-signer.
+/// A route of the signer API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
     /// `/authorized_keys`
@@ -16,6 +16,9 @@ pub(crate) enum Route {
     Key(PublicKeyHash),
     /// `/bls_prove_possession/<pkh>`
     ProvePossession(PublicKeyHash),
+    /// `/baker_ready/<pkh>`, which octez-signer doesn't have. It is on this port because a baker
+    /// host may reach the nodes only through its load balancer.
+    BakerReady(PublicKeyHash),
 }
 
 impl Route {
@@ -36,6 +39,9 @@ impl Route {
             (Some(parent @ "bls_prove_possession"), Some(key)) => {
                 parse_key(parent, key).map(Self::ProvePossession)
             }
+            (Some(parent @ "baker_ready"), Some(key)) => {
+                parse_key(parent, key).map(Self::BakerReady)
+            }
             _ => Err(RequestError::NoRoute {
                 base_path: base_path.to_owned(),
             }),
@@ -46,6 +52,7 @@ impl Route {
     pub(crate) const fn allowed(&self) -> &'static str {
         match self {
             Self::Key(_) => "GET, POST",
+            Self::BakerReady(_) => "PUT, DELETE",
             Self::AuthorizedKeys | Self::KnownKeys | Self::ProvePossession(_) => "GET",
         }
     }

@@ -20,6 +20,7 @@ use super::message;
 use super::negotiation;
 use super::query::Query;
 use super::route::Route;
+use crate::chain_monitor::ChainMonitor;
 use crate::config::{PlainHttp, SignerApi};
 use crate::http::Handler;
 use crate::metrics::Metrics;
@@ -39,14 +40,21 @@ pub struct SignerService {
     path: Arc<SignPath>,
     config: SignerApi,
     metrics: Arc<Metrics>,
+    chain_monitor: ChainMonitor,
 }
 
 impl SignerService {
-    pub fn new(path: Arc<SignPath>, config: SignerApi, metrics: Arc<Metrics>) -> Arc<Self> {
+    pub fn new(
+        path: Arc<SignPath>,
+        config: SignerApi,
+        metrics: Arc<Metrics>,
+        chain_monitor: ChainMonitor,
+    ) -> Arc<Self> {
         Arc::new(Self {
             path,
             config,
             metrics,
+            chain_monitor,
         })
     }
 
@@ -86,6 +94,7 @@ impl SignerService {
                 text: "Request to prove possession is not allowed.",
                 setting: "allow_to_prove_possession",
             }),
+            Route::BakerReady(key) => Ok(self.note_readiness(key, request.method() == Method::PUT)),
         }
     }
 
@@ -235,16 +244,20 @@ impl SignerService {
     fn public_key(&self, key: PublicKeyHash) -> HttpResponse {
         let state = self.path.replica().state();
         let Some(enrolled) = state.keys.get(&key) else {
-            let refused = Refused {
-                key,
-                consensus: None,
-                refusal: Refusal::UnknownKey,
-            };
-            return Reply::from(refused).to_http();
+            return unknown_key(key);
         };
 
         let body = json!({ "public_key": enrolled.public_key });
         reply::json(StatusCode::OK, &body)
+    }
+
+    fn note_readiness(&self, key: PublicKeyHash, is_ready: bool) -> HttpResponse {
+        if !self.path.replica().state().keys.contains_key(&key) {
+            return unknown_key(key);
+        }
+
+        self.chain_monitor.note_readiness(key, is_ready);
+        reply::json(StatusCode::OK, &json!({ "ready": is_ready }))
     }
 
     fn known_keys(&self) -> HttpResponse {
@@ -274,6 +287,15 @@ impl SignerService {
         };
         reply::json(StatusCode::OK, &body)
     }
+}
+
+fn unknown_key(key: PublicKeyHash) -> HttpResponse {
+    let refused = Refused {
+        key,
+        consensus: None,
+        refusal: Refusal::UnknownKey,
+    };
+    Reply::from(refused).to_http()
 }
 
 impl Handler for SignerService {

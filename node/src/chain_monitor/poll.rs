@@ -216,6 +216,7 @@ impl Poll<'_> {
         {
             let is_listed = keys.iter().any(|registered| registered.hash == key.hash);
             tally.unlisted_by = (!is_listed).then_some(baker);
+            tally.listed_instead = if is_listed { Vec::new() } else { keys.clone() };
             if is_listed {
                 return Some(baker);
             }

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use rustix::process::geteuid;
 use tezos::sanitize::shell_quote;
 
 use super::checker::Checker;
@@ -14,6 +15,9 @@ use crate::input;
 /// The maximum size of a `node.toml`. This is many times the size of the example with all settings.
 pub(super) const BYTES_MAX: usize = 256 * 1024;
 
+/// Lower user IDs belong to services such as the node, for which `sudo` is no fix.
+const FIRST_LOGIN_UID: u32 = 1000;
+
 impl Config {
     /// Reads and validates a configuration file.
     pub fn load(file: &Path) -> Result<Self, ExitError> {
@@ -24,10 +28,8 @@ impl Config {
             ));
         }
 
-        let text = input::read_text_file(file, BYTES_MAX).map_err(|error| {
-            let advice = unreadable_file_advice(file);
-            ExitError::new(Exit::Config, format!("the configuration {error}; {advice}"))
-        })?;
+        let text =
+            input::read_text_file(file, BYTES_MAX).map_err(|error| unreadable(file, &error))?;
         let config =
             Self::parse(&text, file).map_err(|errors| ExitError::new(Exit::Config, errors))?;
         Ok(Self {
@@ -47,17 +49,21 @@ impl Config {
     }
 }
 
-fn unreadable_file_advice(file: &Path) -> String {
+fn unreadable(file: &Path, error: &str) -> ExitError {
     // `read_text_file` only returns a message, so open the file again to learn the kind of error.
-    match std::fs::File::open(file).map_err(|error| error.kind()) {
+    let advice = match std::fs::File::open(file).map_err(|error| error.kind()) {
         Err(ErrorKind::NotFound) => {
             "run this command on a node, or choose another file with `--config`".to_owned()
         }
+        Err(ErrorKind::PermissionDenied) if geteuid().as_raw() >= FIRST_LOGIN_UID => {
+            return ExitError::needs_root();
+        }
         Err(ErrorKind::PermissionDenied) => format!(
-            "use `sudo`. If the node's user cannot read it, run `chgrp quorate {0} && chmod g+r \
-             {0}` and give that user access to the directory",
+            "use `sudo`. If the node's user cannot read it, run `chgrp quorate {0}` and `chmod g+r \
+             {0}`, and give that user access to the directory",
             shell_quote(file)
         ),
         _ => "choose another file with `--config`".to_owned(),
-    }
+    };
+    ExitError::new(Exit::Config, format!("the configuration {error}; {advice}"))
 }

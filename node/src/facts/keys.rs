@@ -10,7 +10,7 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
 use crate::hello::ChainMonitorRecords;
-use crate::hello::tally::{MissedAttestations, Tally};
+use crate::hello::tally::{MissedAttestations, Tally, TallyPeriod};
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
@@ -103,7 +103,16 @@ impl Sources<'_> {
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
             delegate: tally.and_then(|tally| self.delegate(tally)),
             delegate_keys_error: tally.and_then(|tally| tally.delegate_keys_error.clone()),
-            unlisted_by: tally.and_then(|tally| tally.unlisted_by),
+            unlisted_by: tally.and_then(unlisted_by),
+            cycle: tally.and_then(|tally| match tally.period {
+                TallyPeriod::Cycle(cycle) => Some(cycle),
+                TallyPeriod::Date(_) => None,
+            }),
+            is_baker_ready: self
+                .records
+                .readiness
+                .get(&hash)
+                .is_some_and(|report| report.is_ready),
             activation_level: tally.and_then(|tally| tally.activation_level),
             upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
         }
@@ -208,6 +217,14 @@ fn signed_on_chain(
     let is_used_on_chain = has_delegate || !signed.is_empty();
 
     (signs_elsewhere && is_used_on_chain).then_some(signed)
+}
+
+fn unlisted_by(tally: &Tally) -> Option<Delegate> {
+    Some(Delegate {
+        address: tally.unlisted_by?,
+        keys: tally.listed_instead.clone(),
+        is_deactivated: false,
+    })
 }
 
 fn first_listed_chain(key: &EnrolledKey) -> Option<ChainId> {

@@ -1,4 +1,4 @@
-//! Stores why keys and nodes have stopped, so that a restart clears no alarm.
+//! Stores the chain monitor's records, so that a restart neither clears an alarm nor raises one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,7 +12,7 @@ use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
 use super::files::{Checksummed, Format, load, store};
-use crate::hello::ChainMonitorRecords;
+use crate::hello::{BakerReadiness, ChainMonitorRecords};
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
 struct StoredStops {
@@ -24,6 +24,13 @@ struct StoredStops {
     contradicting_nodes: BTreeSet<NodeId>,
 }
 
+#[derive(Debug, Deserialize, PartialEq, Serialize)]
+struct StoredReadiness {
+    format: Format<1>,
+    cluster: String,
+    keys: BTreeMap<PublicKeyHash, BakerReadiness>,
+}
+
 /// The files, with the contents that were last loaded or saved.
 #[derive(Debug)]
 pub(crate) struct RecordFiles {
@@ -33,6 +40,7 @@ pub(crate) struct RecordFiles {
     /// Whether this process has written the stops. It does so at least once, because an earlier
     /// version may have left them without a checksum.
     has_saved_stops: bool,
+    readiness: Option<StoredReadiness>,
 }
 
 impl RecordFiles {
@@ -46,12 +54,19 @@ impl RecordFiles {
                 .collect(),
             stops: load(&dir.join(layout::STOPS)).map(|Checksummed(stops)| stops),
             has_saved_stops: false,
+            readiness: load(&dir.join(layout::READINESS)).map(|Checksummed(stored)| stored),
         }
     }
 
     /// Returns the stored records, unless they are left over from another cluster.
     pub(super) fn records_of(&self, cluster: ClusterId) -> ChainMonitorRecords {
         let mut records = ChainMonitorRecords::default();
+        if let Some(readiness) = &self.readiness
+            && readiness.cluster == cluster.to_string()
+        {
+            records.readiness = readiness.keys.clone();
+        }
+
         if let Some(stops) = &self.stops {
             if stops.cluster != cluster.to_string() {
                 return records;
@@ -95,6 +110,16 @@ impl RecordFiles {
             store(&self.dir.join(layout::STOPS), &Checksummed(&stops))?;
             self.stops = Some(stops);
             self.has_saved_stops = true;
+        }
+
+        let readiness = StoredReadiness {
+            format: Format,
+            cluster: cluster.to_string(),
+            keys: records.readiness,
+        };
+        if !readiness.keys.is_empty() && self.readiness.as_ref() != Some(&readiness) {
+            store(&self.dir.join(layout::READINESS), &Checksummed(&readiness))?;
+            self.readiness = Some(readiness);
         }
         Ok(())
     }
@@ -155,6 +180,22 @@ mod tests {
         let files = RecordFiles::load(dir.path());
         assert_eq!(files.records_of(CLUSTER).stops, records().stops);
         assert!(files.records_of(ClusterId([8; 16])).stops.is_empty());
+    }
+
+    #[test]
+    fn readiness_format_1_is_read_but_only_by_its_own_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let golden = include_bytes!("readiness-format-1.json");
+        disk::write_atomically(&dir.path().join(layout::READINESS), &[golden]).unwrap();
+
+        let files = RecordFiles::load(dir.path());
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
+        let report = BakerReadiness {
+            version: 3,
+            is_ready: true,
+        };
+        assert_eq!(files.records_of(CLUSTER).readiness, [(key, report)].into());
+        assert!(files.records_of(ClusterId([8; 16])).readiness.is_empty());
     }
 
     #[test]

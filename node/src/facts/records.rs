@@ -64,6 +64,7 @@ impl Observer {
                 findings: batch(&all.findings, round),
                 tallies: batch(&all.tallies, round),
                 stops: batch(&all.stops, round),
+                readiness: batch(&all.readiness, round),
                 contradicting_nodes: all.contradicting_nodes,
             },
             ..self.report_of(view, own_id).unwrap_or_default()
@@ -122,7 +123,7 @@ impl Observer {
         self.cluster.send_final_hellos().await;
     }
 
-    /// Writes any changes to the findings and [stop records](rules::change::StopRecord) to disk.
+    /// Writes any changes to the records to disk, except for the tallies.
     pub(crate) fn save_records(&self) -> io::Result<()> {
         let Some(cluster) = self.cluster.view().borrow().cluster_id else {
             return Ok(());

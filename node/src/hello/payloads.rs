@@ -51,6 +51,18 @@ pub(crate) struct ChainMonitorRecords {
     /// up to 0.9.0 ignore this.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) contradicting_nodes: BTreeSet<NodeId>,
+    /// Versions up to 0.9.0 ignore this.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) readiness: BTreeMap<PublicKeyHash, BakerReadiness>,
+}
+
+/// A baker host's last report on whether its baker can use a key. The newer of two is the greater.
+///
+/// **Invariant:** reports are unauthenticated, so only the status reads them.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(crate) struct BakerReadiness {
+    pub(crate) version: u64,
+    pub(crate) is_ready: bool,
 }
 
 impl ChainMonitorRecords {

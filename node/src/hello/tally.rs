@@ -5,7 +5,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::{BakerMisses, Delegate, LostBlocks, RecentMisses};
+use status::{BakerMisses, Delegate, DelegateKey, LostBlocks, RecentMisses};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -68,6 +68,9 @@ pub(crate) struct Tally {
     /// 0.8.0 neither send nor keep this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unlisted_by: Option<PublicKeyHash>,
+    /// The keys that the chain lists for that baker instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) listed_instead: Vec<DelegateKey>,
     /// The first level of the cycle in which a pending key becomes active. Versions up to 0.8.0
     /// neither send nor keep this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -175,6 +178,7 @@ impl Tally {
             miss_streak: MissStreak::default(),
             registration: None,
             unlisted_by: None,
+            listed_instead: Vec::new(),
             activation_level: None,
             upcoming_protocol: None,
             recent_misses: RecentMisses::default(),

@@ -12,6 +12,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::drain::Drain;
 use crate::api::SignerService;
+use crate::chain_monitor::ChainMonitor;
 use crate::cluster::Cluster;
 use crate::config::{SignerApi, Times};
 use crate::http;
@@ -31,6 +32,8 @@ pub struct Signing {
     pub metrics: Arc<Metrics>,
     /// The chain head that requested levels are checked against.
     pub head: ChainHead,
+    /// Receives the baker hosts' reports.
+    pub chain_monitor: ChainMonitor,
 }
 
 impl Signing {
@@ -72,6 +75,7 @@ impl Signing {
             times,
             metrics,
             head,
+            chain_monitor,
         } = self;
         let path = SignPath::new(
             cluster,
@@ -82,7 +86,7 @@ impl Signing {
             Arc::clone(&metrics),
             head,
         );
-        let service = SignerService::new(Arc::clone(&path), api, metrics);
+        let service = SignerService::new(Arc::clone(&path), api, metrics, chain_monitor);
         let mut in_progress = path.admission().in_progress();
 
         drain.set_in_progress(true);

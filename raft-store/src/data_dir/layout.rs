@@ -67,6 +67,8 @@ files! {
     FINDINGS = "other-signers.json", Machine;
     /// Why keys and nodes have stopped. Versions up to 0.8.0 ignore this file.
     STOPS = "stops.json", Machine;
+    /// Which keys the bakers are ready to use. Versions up to 0.9.0 ignore this file.
+    READINESS = "readiness.json", Machine;
     /// The splits of threshold keys, and the clients that their shares trust.
     THRESHOLD_KEYS = "shared-keys.json", Machine;
     /// Serializes the changes to [`THRESHOLD_KEYS`].

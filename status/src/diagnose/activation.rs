@@ -3,12 +3,11 @@
 //!
 //! The observation period lasts until the chain reaches the key's [first level](Chains).
 
-use rules::state::{Chains, KeyRole};
+use rules::state::Chains;
 use tezos::{Kind, Level};
 
-use super::registration::delegates;
 use crate::phrasing::{count_noun, duration};
-use crate::{BLOCK_TIME_S, Facts, KeyFacts, Reason};
+use crate::{Activation, BLOCK_TIME_S, Facts, KeyFacts, Reason};
 
 /// The length of the observation period, plus a margin for a head that is a minute old.
 const OBSERVED_LEVELS: u32 = 40;
@@ -60,15 +59,41 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
     Some(format!("{notice}, in about {minutes}{remark}"))
 }
 
-/// Says when a pending key becomes active.
-pub(super) fn describe_activation(facts: &Facts, key: &KeyFacts) -> Option<String> {
-    // The chain monitor sees a companion key only in the delegate of its consensus key.
-    let cycle = if key.policy.role == KeyRole::Companion && key.last_signed.is_empty() {
-        delegates(facts, key).find_map(|delegate| delegate.activation_cycle(key.hash))?
-    } else {
-        key.activation_cycle()?
+/// Returns when a key becomes active, if it is pending.
+pub(crate) fn activation(facts: &Facts, key: &KeyFacts) -> Option<Activation> {
+    let according_to = |source: &KeyFacts| {
+        let delegate = source.delegate.as_ref()?;
+        let cycle = delegate.activation_cycle(key.hash)?;
+        // The chain monitor doesn't refresh the delegate of a disabled key.
+        let is_outdated = !source.enabled && (key.enabled || source.cycle >= Some(cycle));
+        (!is_outdated).then_some(Activation {
+            delegate: delegate.address,
+            cycle,
+        })
     };
 
+    if key.has_attested_since_poll() {
+        return None;
+    }
+    if key.delegate.is_some() {
+        return according_to(key);
+    }
+    if !key.last_signed.is_empty() {
+        return None;
+    }
+
+    // A companion key appears only in the delegate of another key. So does a new consensus key,
+    // unless `node.toml` names its baker.
+    facts
+        .enrolled
+        .values()
+        .filter(|other| other.chain == key.chain)
+        .find_map(according_to)
+}
+
+/// Says when a pending key becomes active.
+pub(super) fn describe_activation(facts: &Facts, key: &KeyFacts) -> Option<String> {
+    let cycle = activation(facts, key)?.cycle;
     let mut when = format!("in cycle {cycle}");
     if let Some((level, (head, _))) = key.activation_level.zip(key.head) {
         let levels_left = u64::from(level.get().saturating_sub(head.get()));

@@ -145,17 +145,17 @@ fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
                  DAL node, and run `quorate check` on its host.",
         );
     }
-    problem.with_command(
+    problem.with_commands(
         "Start it before the next cycle begins: an unrevealed seed nonce costs you that cycle's \
          attestation rewards.\n\
          `quorate check` shows each baker host's authorized key. If both use the same key, stop \
          one baker.\nOnly if you have retired this baker permanently, run this on a node",
-        removal_command(facts, baker),
+        removal_commands(facts, baker),
     )
 }
 
-/// Returns the command that revokes a baker's access to every key on which another baker is ahead.
-fn removal_command(facts: &Facts, baker: PublicKeyHash) -> String {
+/// Returns the commands that revoke a baker's access to every key on which another baker is ahead.
+fn removal_commands(facts: &Facts, baker: PublicKeyHash) -> Vec<String> {
     let mut commands = Vec::new();
     for key in facts.enrolled.values() {
         let is_behind =
@@ -173,7 +173,7 @@ fn removal_command(facts: &Facts, baker: PublicKeyHash) -> String {
             ));
         }
     }
-    commands.join(" && ")
+    commands
 }
 
 fn threshold_key_problem(key: &KeyFacts) -> Problem {

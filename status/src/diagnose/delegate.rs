@@ -8,8 +8,12 @@ use rules::state::{Chains, KeyRole, Policy};
 use tezos::message::is_known_protocol;
 use tezos::{ChainId, OperationName, PublicKeyHash};
 
+use super::migration::{IF_KEYS_ARE_NEW, phase};
 use crate::phrasing::{capitalize, duration};
-use crate::{BLOCK_TIME_S, Code, DelegateKey, Facts, KeyFacts, Problem, Rival, Severity, Verdict};
+use crate::{
+    BLOCK_TIME_S, Code, DelegateKey, Facts, KeyFacts, Phase, Problem, Rival, Severity, Verdict,
+    manual,
+};
 
 /// Reports the other keys that this key's delegate needs and the cluster can't use.
 pub(super) fn diagnose_needed_keys(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
@@ -31,33 +35,37 @@ pub(super) fn diagnose_needed_keys(facts: &Facts, key: &KeyFacts) -> Vec<Problem
             .get(&hash)
             .map(|key| (key.enabled, &key.policy))
     };
-    diagnose_registered_keys(&delegate.keys, chain, enrolled, &facts.rivals)
+    diagnose_registered_keys(
+        delegate.address,
+        &delegate.keys,
+        phase(facts, delegate),
+        chain,
+        enrolled,
+        &facts.rivals,
+    )
 }
 
 /// Reports each of a delegate's registered `keys` that can't sign on `chain`.
 ///
 /// `enrolled` looks up whether a key is enabled, and its policy.
 pub fn diagnose_registered_keys<'a>(
+    manager: PublicKeyHash,
     keys: &[DelegateKey],
+    phase: Phase,
     chain: ChainId,
     enrolled: impl Fn(PublicKeyHash) -> Option<(bool, &'a Policy)>,
     rivals: &[Rival],
 ) -> Vec<Problem> {
-    let enabled: Vec<_> = keys
-        .iter()
-        .filter(|key| matches!(enrolled(key.hash), Some((true, _))))
-        .collect();
-    // During a migration to new keys, the previous signer still holds the active ones.
-    let is_migrating = !enabled.is_empty() && enabled.iter().all(|key| key.pending.is_some());
-
     keys.iter()
-        .filter(|key| key.pending.is_some() || !is_migrating)
-        .filter_map(|key| needed_key(key, chain, enrolled(key.hash), rivals))
+        .filter(|key| key.pending.is_some() || !phase.is_waiting())
+        .filter_map(|key| needed_key(key, manager, phase, chain, enrolled(key.hash), rivals))
         .collect()
 }
 
 fn needed_key(
     key: &DelegateKey,
+    manager: PublicKeyHash,
+    phase: Phase,
     chain: ChainId,
     enrollment: Option<(bool, &Policy)>,
     rivals: &[Rival],
@@ -85,6 +93,21 @@ fn needed_key(
     }
 
     let Some((is_enabled, policy)) = enrollment else {
+        if hash == manager {
+            return Some(problem("is not enrolled").with_fix(format!(
+                "That is your manager key, so leave it in its own signer, and keep that running. \
+                 To bake with this cluster, register new keys (see {}). If you are migrating away \
+                 from it, disable its keys once they are neither active nor pending.",
+                manual::page("key-rotation")
+            )));
+        }
+        if phase == Phase::Unknown {
+            return Some(problem("is not enrolled").with_fix(format!(
+                "{IF_KEYS_ARE_NEW} If they are retired, make sure that no other signer has this \
+                 key, and run `quorate key add`."
+            )));
+        }
+
         let fix = "If you are migrating away from this cluster, disable the old key here \
              afterward. Otherwise, make sure that no other signer has the new key, and run";
         return Some(problem("is not enrolled").with_command(fix, "quorate key add"));

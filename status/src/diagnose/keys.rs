@@ -6,7 +6,9 @@ use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
 use super::activation::activation_notice;
-use super::{attestations, delegate, lockout, losses, migration, refusals, registration};
+use super::{
+    attestations, delegate, lockout, losses, migration, readiness, refusals, registration,
+};
 use crate::phrasing::finish_recovery_advice;
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
@@ -103,6 +105,7 @@ fn diagnose_others(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
         keys.iter()
             .filter_map(|key| refusals::spending_attempt(facts, key)),
     );
+    problems.extend(readiness::diagnose(facts));
     problems.extend(keys.iter().flat_map(|key| losses::diagnose(facts, key)));
     problems.extend(keys.iter().find_map(|key| delegate::unreadable_keys(key)));
     problems.extend(keys.iter().find_map(|key| delegate::unknown_protocol(key)));
@@ -209,7 +212,11 @@ fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<
 /// Returns whether the key's delegate has switched to another key.
 fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
     let Some(delegate) = &key.delegate else {
-        return false;
+        // A companion key appears only in the delegate of its consensus key.
+        let mut delegates = registration::delegates(facts, key).peekable();
+        return key.policy.role == KeyRole::Companion
+            && delegates.peek().is_some()
+            && delegates.all(|delegate| !delegate.signs_with(key.hash));
     };
     if !delegate.signs_with(key.hash) {
         return true;

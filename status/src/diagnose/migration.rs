@@ -3,49 +3,75 @@
 
 use rules::state::KeyRole;
 
-use super::activation::describe_activation;
+use super::activation::{activation, describe_activation};
 use super::registration::is_unregistered;
-use crate::{Code, Facts, KeyFacts, Problem, Severity};
+use crate::{Code, Delegate, Facts, KeyFacts, Phase, Problem, Severity};
+
+/// The first half of the advice in [`Phase::Unknown`].
+pub(super) const IF_KEYS_ARE_NEW: &str = "If this cluster's keys are new, keep your current signer \
+    running, and pass the directory of their offline copy to `quorate key rotate DIR` for the \
+    remaining steps.";
+
+/// Returns the phase of a delegate's migration to the enabled keys.
+pub(super) fn phase(facts: &Facts, delegate: &Delegate) -> Phase {
+    let ours = Vec::from_iter(facts.enabled_keys().filter_map(KeyFacts::to_own_key));
+    Phase::of(&ours, delegate.address, &delegate.keys)
+}
 
 pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
-    // If a key has been stopped, advice to keep another signer running could be dangerous.
+    // This problem describes the whole cluster, so no key may be baking for any delegate. And if
+    // one has been stopped, advice to keep another signer running could be dangerous.
     let is_in_use = |key: &KeyFacts| {
-        let is_active = key.is_expected_to_bake() && !is_unregistered(facts, key);
+        let is_active = key.is_expected_to_bake()
+            && !is_unregistered(facts, key)
+            && activation(facts, key).is_none();
         is_active || !key.last_signed.is_empty() || key.other_signer.is_some()
     };
     if facts.enrolled.values().any(is_in_use) {
         return None;
     }
 
-    let consensus_keys = || {
-        facts
+    let delegate = facts
+        .enabled_keys()
+        .find_map(|key| key.delegate.as_ref().or(key.unlisted_by.as_ref()))?;
+    match phase(facts, delegate) {
+        Phase::Unregistered => Some(unregistered(facts)),
+        // The companion key is registered first, so it can be the only pending one.
+        Phase::Pending => pending(facts).or_else(|| Some(unregistered(facts))),
+        Phase::Active => None,
+        Phase::Unknown => facts
             .enabled_keys()
-            .filter(|key| key.policy.role != KeyRole::Companion)
-    };
-    if let Some(when) = consensus_keys().find_map(|key| describe_activation(facts, key)) {
-        let diagnosis = format!("Your baker switches to its new keys {when}");
-        if let Some(command) = missing_connect_command(facts) {
-            let diagnosis = format!("{diagnosis}, but no load balancer is connected");
-            return Some(
-                Problem::new(Code::Migrating, Severity::Later, diagnosis).with_command(
-                    "Keep your current signer running until then. Unless you have connected your \
-                     baker in another way, run this on its host",
-                    command,
-                ),
-            );
-        }
+            .any(|key| is_unregistered(facts, key))
+            .then(new_or_retired),
+    }
+}
 
-        return Some(Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_fix(
+fn pending(facts: &Facts) -> Option<Problem> {
+    let when = facts
+        .enabled_keys()
+        .filter(|key| key.policy.role != KeyRole::Companion)
+        .find_map(|key| describe_activation(facts, key))?;
+
+    let diagnosis = format!("Your baker switches to its new keys {when}");
+    Some(
+        Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_fix(
             "Keep your current signer running until then. Afterward, `quorate check` on the baker \
-             host says when you can turn it off.",
-        ));
-    }
+         host says when you can turn it off.",
+        ),
+    )
+}
 
-    // An unlisted key with watermarks is more likely to be a retired one.
-    if !consensus_keys().any(|key| is_unregistered(facts, key) && !key.has_watermarks) {
-        return None;
-    }
+fn new_or_retired() -> Problem {
+    let diagnosis = "None of this cluster's keys is registered for your baker";
+    Problem::new(Code::NotAsked, Severity::Little, diagnosis).with_command(
+        format!(
+            "{IF_KEYS_ARE_NEW} If they are retired, this names the keys that have replaced them"
+        ),
+        "quorate check",
+    )
+}
 
+fn unregistered(facts: &Facts) -> Problem {
     // On a single node, `setup` would first wait for two more.
     let (run, command) = if facts.nodes.len() == 1 {
         (
@@ -56,25 +82,11 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
         ("run", "quorate setup")
     };
     let diagnosis = "Your new keys are not registered on the chain yet";
-    Some(
-        Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_command(
-            format!(
-                "Keep your current signer running. A registration takes a minute to show here. To \
-                 see the remaining steps, {run}"
-            ),
-            command,
+    Problem::new(Code::Migrating, Severity::Nothing, diagnosis).with_command(
+        format!(
+            "Keep your current signer running. A registration takes a minute to show here. To \
+             see the remaining steps, {run}"
         ),
+        command,
     )
-}
-
-/// The baker sends no requests during the wait, so only its load balancer shows that it is ready.
-fn missing_connect_command(facts: &Facts) -> Option<&str> {
-    let has_health_checks = facts
-        .nodes
-        .iter()
-        .any(|node| !node.facts.diagnostics.health_checks.is_empty());
-    facts
-        .connect_command
-        .as_deref()
-        .filter(|_| !has_health_checks)
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::misses::{BakerMisses, LostBlocks, RecentMisses};
-use crate::{OtherSignerProof, RejectionStats};
+use crate::{KeyHistory, OtherSignerProof, OwnKey, RejectionStats};
 
 /// An enrolled key. "Today" means the current cycle, or the UTC day if the cycle is unknown.
 #[derive(Clone, Debug)]
@@ -68,7 +68,11 @@ pub struct KeyFacts {
     /// Why octez-node's list of the delegate's keys couldn't be understood.
     pub delegate_keys_error: Option<String>,
     /// The configured baker, if the chain doesn't list this key for it.
-    pub unlisted_by: Option<PublicKeyHash>,
+    pub unlisted_by: Option<Delegate>,
+    /// The chain's current cycle.
+    pub cycle: Option<u32>,
+    /// Whether a baker host has reported that its baker can use this key.
+    pub is_baker_ready: bool,
     /// The level at which a pending key becomes active, if it is known.
     pub activation_level: Option<Level>,
     /// The hash and first level of an upcoming protocol.
@@ -76,6 +80,17 @@ pub struct KeyFacts {
 }
 
 impl KeyFacts {
+    pub(crate) fn to_own_key(&self) -> Option<OwnKey> {
+        let history = if !self.last_signed.is_empty() {
+            KeyHistory::Signed
+        } else if self.has_watermarks {
+            KeyHistory::Unknown
+        } else {
+            KeyHistory::Unused
+        };
+        OwnKey::if_baking(self.hash, &self.policy, history)
+    }
+
     /// Returns the signatures whose levels can be compared with the monitored chain's.
     pub(crate) fn monitored_signatures(&self) -> &BTreeMap<Kind, (Level, u64)> {
         self.signed_on_chain.as_ref().unwrap_or(&self.last_signed)
@@ -153,7 +168,7 @@ impl KeyFacts {
     }
 
     /// An attestation after octez-node's last response shows that the key has since become active.
-    fn has_attested_since_poll(&self) -> bool {
+    pub(crate) fn has_attested_since_poll(&self) -> bool {
         self.last_attestation_age_s()
             .zip(self.head)
             .is_some_and(|(attestation_age_s, (_, poll_age_s))| attestation_age_s < poll_age_s)
@@ -192,4 +207,11 @@ pub struct DelegateKey {
     pub role: KeyRole,
     /// The cycle in which the key becomes active, or `None` if it already is.
     pub pending: Option<u32>,
+}
+
+/// When a pending key becomes active, and for which delegate.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Activation {
+    pub delegate: PublicKeyHash,
+    pub cycle: u32,
 }

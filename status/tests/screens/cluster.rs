@@ -82,6 +82,8 @@ pub(crate) fn key(number: u32) -> KeyFacts {
             is_deactivated: false,
         }),
         unlisted_by: None,
+        cycle: Some(1375),
+        is_baker_ready: true,
         activation_level: None,
         upcoming_protocol: None,
     }

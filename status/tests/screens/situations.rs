@@ -88,14 +88,21 @@ fn rotate(facts: &mut Facts, registered: usize) {
 /// Like `rotate`, but the baker's current key is in another signer.
 fn migrate(facts: &mut Facts, registered: usize) {
     rotate(facts, registered);
-    facts.enrolled.remove(&hash(0));
+    let delegate = facts.enrolled.remove(&hash(0)).unwrap().delegate;
 
     for key in facts.enrolled.values_mut() {
-        key.unlisted_by = (registered == 0).then(|| hash(5000));
+        key.unlisted_by = delegate.clone().filter(|_| registered == 0);
         key.activation_level = Some(level(HEAD + 30_000));
     }
     for node in &mut facts.nodes {
         node.can_sign = facts.enrolled.keys().map(|key| (*key, true)).collect();
+    }
+}
+
+fn forget_readiness(facts: &mut Facts, current_cycle: u32) {
+    for key in facts.enrolled.values_mut() {
+        key.is_baker_ready = false;
+        key.cycle = Some(current_cycle);
     }
 }
 
@@ -432,11 +439,26 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         migrate(facts, 2);
         miss_elsewhere(facts, &[10; 6])
     }),
-    ("migration without a load balancer", |facts| {
+    ("migration without a report from the baker host", |facts| {
         migrate(facts, 2);
-        for node in &mut facts.nodes {
-            node.facts.diagnostics.health_checks.clear();
+        forget_readiness(facts, 1376)
+    }),
+    ("last day of a rotation without that report", |facts| {
+        rotate(facts, 2);
+        forget_readiness(facts, 1377)
+    }),
+    ("only the companion key is active", |facts| {
+        migrate(facts, 2);
+        for delegate in facts
+            .enrolled
+            .values_mut()
+            .flat_map(|key| &mut key.delegate)
+        {
+            delegate.keys[2].pending = None;
         }
+    }),
+    ("return to the manager key", |facts| {
+        set_delegate_keys(facts, &[(0, None), (5000, Some(1378))])
     }),
     ("other signer during a rotation", |facts| {
         rotate(facts, 2);

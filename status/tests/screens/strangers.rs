@@ -198,7 +198,10 @@ fn a_key_without_rights_cannot_be_locked_out_r53() {
     let key = the_key(&mut unregistered);
     key.last_signed.clear();
     key.has_watermarks = false;
-    key.unlisted_by = key.delegate.take().map(|delegate| delegate.address);
+    key.unlisted_by = key.delegate.take().map(|mut delegate| {
+        delegate.keys.clear();
+        delegate
+    });
     assert!(!reports_lockout(unregistered, Attribution::Stranger));
 
     for name in ["pending key", "manager key that only votes"] {

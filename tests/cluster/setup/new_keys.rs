@@ -24,6 +24,7 @@ fn setup_until_invitation(site: &Site) -> Terminal {
         ... new (recommended) ... Which way? [new]: «»
         ... copy: «yes» Type the full path of a directory.
         Directory for the copy: «/proc/usb» ...
+        Directory for the copy: «/dev/shm/new-keys» ... is in memory. ...
         Directory for the copy: «$DIR/usb» warning: ... afterward.";
     let save = "
         This enrolls ... (yes/no): «yes»
@@ -36,7 +37,17 @@ fn setup_until_invitation(site: &Site) -> Terminal {
         .play(&[GREETING, BAKER, choice, AUTHORIZED_KEY, save, INVITE].concat())
 }
 
-fn register(site: &Site, role: &str, active: &Value) {
+fn site_in_cycle(cycle: u32) -> Site {
+    let site = Site::new();
+    let position = json!({ "level": 8_012_341, "cycle": cycle, "cycle_position": 341 });
+    site.stub_rpc("current_level", &position);
+    site.stub_rpc("chain_id", &json!(tezos::ChainId::MAINNET));
+    site.stub_rpc("constants", &json!({ "blocks_per_cycle": 14_400 }));
+    site
+}
+
+/// Makes the key with this role pending until cycle 559, and returns it.
+fn register(site: &Site, role: &str, active: &Value) -> String {
     let export: Value =
         serde_json::from_str(&site.script(1, "watermarks export").unwrap()).unwrap();
     let mut keys = export["keys"].as_array().unwrap().iter();
@@ -47,6 +58,7 @@ fn register(site: &Site, role: &str, active: &Value) {
         &format!("$BAKER/{role}_key"),
         &json!({ "active": active, "pendings": pending }),
     );
+    key["public_key_hash"].as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -79,10 +91,7 @@ fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
 #[test]
 #[ignore = "in test-rest"]
 fn the_status_says_when_the_new_keys_become_active() {
-    let site = Site::new();
-    let position = json!({ "level": 8_012_341, "cycle": 556, "cycle_position": 341 });
-    site.stub_rpc("current_level", &position);
-    site.stub_rpc("constants", &json!({ "blocks_per_cycle": 14_400 }));
+    let site = site_in_cycle(556);
     setup_until_invitation(&site).press_ctrl_c();
     site.wait_for_problem(1, "cluster status", "migrating", "not registered");
     let (Ok(check) | Err(check)) = site.script(1, "check --json");
@@ -107,7 +116,7 @@ fn the_status_says_when_the_new_keys_become_active() {
 #[test]
 #[ignore = "in test-rest"]
 fn a_recovery_during_the_wait_does_not_need_the_manager_key() {
-    let site = Site::new();
+    let site = site_in_cycle(556);
     setup_until_invitation(&site).press_ctrl_c();
     site.kill(1);
 
@@ -119,6 +128,10 @@ fn a_recovery_during_the_wait_does_not_need_the_manager_key() {
     )
     .unwrap();
     assert_eq!(site.key_file_count(2), 2);
+
+    site.wait_for_problem(2, "cluster status", "migrating", "not registered");
+    let (Ok(check) | Err(check)) = site.script(2, "check --json");
+    assert!(!check.contains("key_needed"), "{check}");
 }
 
 #[test]
@@ -157,4 +170,117 @@ fn a_rotation_resumes_with_a_password_from_a_pipe() {
         )
         .unwrap();
     assert_eq!(commands.matches("octez-client set").count(), 2);
+}
+
+const ROTATE: &str = "--generate --password-file words --authorized-key none --yes";
+
+/// Returns a single node on the last day before its keys become active, and those keys.
+fn last_day() -> (Site, [String; 2]) {
+    let site = site_in_cycle(558);
+    site.write(1, "words", "correct horse battery");
+    site.script(
+        1,
+        "setup --no-key --octez-node 10.0.0.10 --baker $BAKER --yes",
+    )
+    .unwrap();
+    site.script(1, &format!("key rotate usb {ROTATE}")).unwrap();
+
+    let keys = [
+        register(&site, "consensus", &json!({ "pkh": "$BAKER" })),
+        register(&site, "companion", &Value::Null),
+    ];
+    restart_and_wait_for_poll(&site);
+    (site, keys)
+}
+
+fn restart_and_wait_for_poll(site: &Site) {
+    site.stop(1);
+    site.start(1);
+    site.wait_for_problem(1, "cluster status", "migrating", "in cycle 559");
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn pending_keys_alert_until_a_check_finds_them_in_the_wallet() {
+    let (site, [consensus, companion]) = last_day();
+    let severity_on = |machine| {
+        let status = site.json(machine, "cluster status").unwrap();
+        let mut problems = status["problems"].as_array().unwrap().iter();
+        let problem = problems.find(|problem| problem["code"] == "baker_not_ready")?;
+        Some(problem["cost"].clone())
+    };
+    let check_with = |keys: &[&String]| {
+        let entries = |prefix: &str| {
+            let entry = |key| json!({ "name": key, "value": format!("{prefix}{key}") });
+            Vec::from_iter(keys.iter().map(entry))
+        };
+        let mut hashes = entries("");
+        hashes.push(json!({ "name": "baker", "value": "$BAKER" }));
+
+        for (file, content) in [
+            ("config", json!({ "endpoint": "http://10.0.0.10:8732" })),
+            ("public_key_hashs", json!(hashes)),
+            ("secret_keys", json!(entries("http://10.0.0.1:6732/"))),
+        ] {
+            site.write(7, &format!(".tezos-client/{file}"), &content.to_string());
+        }
+        site.script(7, "check 10.0.0.1:6732").unwrap()
+    };
+
+    check_with(&[]);
+    assert_eq!(severity_on(1), Some(json!("soon")));
+    check_with(&[&consensus, &companion]);
+    assert_eq!(severity_on(1), None);
+
+    restart_and_wait_for_poll(&site);
+    assert_eq!(severity_on(1), None);
+
+    // New nodes learn of the report, and of its withdrawal.
+    let join = site.script(1, "invite --yes").unwrap();
+    for machine in [2, 3] {
+        site.script(machine, join.trim_start_matches("quorate "))
+            .unwrap();
+    }
+    site.wait_for_problem(3, "cluster status", "migrating", "in cycle 559");
+    assert_eq!(severity_on(3), None);
+
+    assert!(check_with(&[&consensus]).contains("Not ready: "));
+    site.wait_for_problem(3, "cluster status", "baker_not_ready", &companion);
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn disabling_or_erasing_a_pending_key_names_its_cycle() {
+    let (site, [consensus, companion]) = last_day();
+    let warning = |key| format!("... activate {key} for your baker in cycle 559. ...");
+
+    site.run(1, &format!("key disable {consensus}"))
+        .exits_with(0, &format!("{} continue: «yes» ...", warning(&consensus)));
+
+    // The node remembers the registration if octez-node fails.
+    site.stub_rpc("$BAKER/consensus_key", &json!("unreadable"));
+    site.run(1, &format!("key disable {companion} --yes"))
+        .exits_with(0, &warning(&companion));
+
+    site.stub_rpc(
+        "$BAKER/consensus_key",
+        &json!({ "active": { "pkh": "$BAKER" } }),
+    );
+    site.stop(1);
+    site.run(1, "erase --yes")
+        .exits_with(0, &warning(&companion));
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn a_rotation_does_not_save_its_keys_in_memory_without_a_word() {
+    let (site, _) = last_day();
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let rotate = format!("key rotate {}", memory.path().display());
+
+    site.run(1, &format!("{rotate} --generate"))
+        .play("... is in memory. ... Directory for the copy:")
+        .press_ctrl_c();
+    site.run(1, &format!("{rotate} {ROTATE}"))
+        .exits_with(0, "... may not survive a reboot, ...");
 }

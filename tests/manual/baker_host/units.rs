@@ -378,3 +378,38 @@ async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
     host.assert_fails("quorate setup --no-key --yes", "service is disabled");
     host.assert_fails("systemctl is-active quorate", "inactive");
 }
+
+#[tokio::test]
+#[ignore = "in test-rest; needs root and systemd-nspawn"]
+async fn a_wrapped_signer_and_a_retired_alias_are_named_without_failing_the_check() {
+    let mut host = BakerHost::new();
+    let (baker, hash) = key(Curve::Ed25519);
+    let (retired, retired_hash) = key(Curve::Bls12_381);
+    let retired_entry = (
+        "retired",
+        &retired,
+        format!("http://127.0.0.1:6732/{retired_hash}"),
+    );
+    host.write_wallet(WALLET, &[local_entry("baker", &baker), retired_entry]);
+    host.write("opt/with-keys", "#!/bin/sh\nexec octez-signer \"$@\"\n");
+    host.write(
+        "etc/systemd/system/tezos-signer.service",
+        "[Service]\nExecStart=/opt/with-keys launch socket signer\n\
+         [Install]\nWantedBy=multi-user.target\n",
+    );
+    host.start("packages", &hash).await;
+    host.paste("systemctl enable tezos-signer");
+    enroll(&host, &hash, "$WALLET");
+
+    let output = host.paste("quorate connect 127.0.0.2 --yes");
+    assert_contains_all(
+        &output,
+        &["could not inspect tezos-signer.service", &retired_hash],
+    );
+    assert!(
+        !output.contains("no other signer with your keys"),
+        "{output}"
+    );
+    host.paste("systemctl is-enabled tezos-signer");
+    host.paste("quorate check 127.0.0.1:6732");
+}

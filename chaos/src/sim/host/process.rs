@@ -152,6 +152,7 @@ pub(super) async fn serve_signer(
         times,
         metrics: Arc::default(),
         head: ChainHead::default(),
+        chain_monitor: ChainMonitor::default(),
     };
     // Simulated bakers call the service directly, so there is no listener.
     let serve = |service, mut stop: watch::Receiver<bool>| {

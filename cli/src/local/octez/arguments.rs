@@ -93,6 +93,13 @@ impl<'a> Arguments<'a> {
         }
     }
 
+    /// Returns whether a signer's command goes to another program, which can add its own options.
+    pub(super) fn is_wrapped_signer(&self) -> bool {
+        let is_signer =
+            |word: &&str| ["octez-signer", "tezos-signer", "signer"].contains(&file_name(word));
+        self.signer_protocol().is_some() && !self.prefix.iter().any(is_signer)
+    }
+
     /// Returns the protocol in `launch PROTOCOL signer`.
     pub(super) fn signer_protocol(&self) -> Option<&'a str> {
         match self.command? {

@@ -19,6 +19,9 @@ pub(crate) struct Survey {
     /// The running programs, and the stopped ones that a unit can start.
     pub(crate) programs: Vec<Program>,
     pub(crate) unidentified_units: Vec<UnidentifiedUnit>,
+    /// The units that start at boot and look like a signer's, but run a program that we don't
+    /// recognize. Unlike `gaps`, they aren't a fault that the operator could fix.
+    pub(crate) unidentified_signers: Vec<NotInspected>,
     pub(crate) gaps: Vec<NotInspected>,
 }
 
@@ -93,7 +96,11 @@ impl Survey {
             return self.add_unidentified(unit);
         };
 
-        if Arguments::new(&program.argv).launcher_selects_wallet() {
+        let arguments = Arguments::new(&program.argv);
+        if arguments.is_wrapped_signer() && unit.starts_at_boot()? {
+            self.add_unidentified_signer(&unit);
+        }
+        if arguments.launcher_selects_wallet() {
             if program.is_baker {
                 return self.add_unidentified(unit);
             }
@@ -108,15 +115,23 @@ impl Survey {
         }
 
         let starts_baker = units::starts_baker(&unit)?;
-        if unit.is_active()? && !(starts_baker && self.may_be_waiting_to_bake(&unit)?) {
+        let is_at_work =
+            unit.is_active()? && !(starts_baker && self.may_be_waiting_to_bake(&unit)?);
+        let is_named_signer = unit.name.contains("sign");
+        if is_at_work && !is_named_signer {
             return Ok(());
         }
 
         let starts_at_boot = unit.starts_at_boot()?;
-        if starts_at_boot && !starts_baker && units::starts_signer(&unit)? {
-            return self.add_stopped(Program::signer_behind_script(&unit)?, unit);
+        if starts_at_boot && !starts_baker {
+            if !is_at_work && units::starts_signer(&unit)? {
+                return self.add_stopped(Program::signer_behind_script(&unit)?, unit);
+            }
+            if is_named_signer {
+                self.add_unidentified_signer(&unit);
+            }
         }
-        if !starts_baker && !units::could_be_baker(&unit) {
+        if is_at_work || !(starts_baker || units::could_be_baker(&unit)) {
             return Ok(());
         }
 
@@ -129,6 +144,12 @@ impl Survey {
             is_enabled_baker: (starts_at_boot && starts_baker) || is_named_baker,
         });
         Ok(())
+    }
+
+    fn add_unidentified_signer(&mut self, unit: &Unit) {
+        let reason = "it starts at boot, and may run a signer through a wrapper";
+        self.unidentified_signers
+            .push(NotInspected::new(&unit.name, reason));
     }
 
     /// Judges an active unit whose script has a baker's command, but which runs no baker. It may be

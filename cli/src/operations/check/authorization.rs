@@ -159,7 +159,7 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
             )
         })
         .collect();
-    finding.with_command(steps.join("\n"), edits.join(" && "))
+    finding.with_commands(steps.join("\n"), edits)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use node::exit::{Exit, ExitError};
 use node::facts::RosterKey;
 use reqwest::Url;
@@ -16,6 +16,7 @@ use super::connected::Evidence;
 use super::finding::{Finding, LocalCode};
 use super::load_balancer::ManagedBy;
 use super::other_bakers::{self, IntendedBaker};
+use super::readiness::Readiness;
 use super::remote_cluster::Strictness;
 use super::report::Report;
 use super::wallets::WalletCheck;
@@ -29,7 +30,7 @@ use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::{DEFAULT_ADDRESS, Frontend};
 use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::inventory::HostInventory;
-use crate::baker_host::needed_keys::find_needed_keys;
+use crate::baker_host::needed_keys::{find_needed_keys, find_needed_keys_at};
 use crate::baker_host::nodes::{self, HostReports};
 use crate::local::machine::Machine;
 use crate::local::old_signer::DetectedSigner;
@@ -76,7 +77,18 @@ pub(crate) async fn check_url(
         Some(connection) => (connection.frontend(), inventory.clients_for(connection)),
         None => (Frontend::at(&url), inventory.clients()),
     };
-    // Checking a URL doesn't fetch a roster, so we have no list of the cluster's keys.
+    if let Some(connection) = connection
+        && let Ok(roster) = nodes::best_roster(&connection.record).await
+    {
+        find_needed_keys(&mut clients, connection, &roster).await;
+    } else {
+        let lookups = clients
+            .iter_mut()
+            .map(|client| find_needed_keys_at(client, &url));
+        join_all(lookups).await;
+    }
+
+    // Any URL gets the same checks, so they can't rely on a list of the cluster's keys.
     let known_keys: &[&RosterKey] = &[];
     let wallets = WalletCheck {
         machine,
@@ -88,7 +100,9 @@ pub(crate) async fn check_url(
     };
     let signers = wallets.run(report).await;
 
-    clients.retain(|client| client.aliases.iter().any(|alias| frontend.serves(alias)));
+    let (mut clients, others): (Vec<_>, Vec<_>) = clients
+        .into_iter()
+        .partition(|client| client.aliases.iter().any(|alias| frontend.serves(alias)));
     for client in clients.iter().filter(|client| client.may_bake(&clients)) {
         authorization::check(report, &url, client, known_keys).await;
         baker_process::check(report, client, known_keys, &signers);
@@ -101,6 +115,18 @@ pub(crate) async fn check_url(
         LocalCode::DefaultRemoteSigner,
         LocalCode::NotInspected,
     ]);
+
+    clients.extend(
+        others
+            .into_iter()
+            .filter(|client| !client.needed_keys.is_empty()),
+    );
+    let readiness = Readiness {
+        frontend: &frontend,
+        clients: &clients,
+        cluster_keys: known_keys,
+    };
+    readiness.report(report).await;
     report.note("Not checked: whether the cluster has signed for your baker.");
     Ok(())
 }
@@ -154,6 +180,9 @@ pub(crate) async fn check(
 
     progress.update("Checking wallets and bakers", None);
     let mut clients = inventory.clients_for(connection);
+    if let Ok(roster) = &roster {
+        find_needed_keys(&mut clients, connection, roster).await;
+    }
     let keys: Vec<_> = roster.iter().flat_map(|roster| &roster.keys).collect();
     let wallets = WalletCheck {
         machine,
@@ -168,12 +197,10 @@ pub(crate) async fn check(
         report.add(missing_wallet(dir));
     }
 
-    let roster = match &roster {
-        Ok(roster) if !roster.keys.is_empty() => roster,
-        // `load_balancer::check` has reported both cases.
-        Ok(_) | Err(_) => return,
-    };
-    find_needed_keys(&mut clients, connection, roster).await;
+    if keys.is_empty() {
+        // `load_balancer::check` has reported why.
+        return;
+    }
     clients.retain(|client| should_use(client, connection, inventory, &keys));
 
     let nodes = nodes::host_reports(&connection.servers()).await;
@@ -209,6 +236,13 @@ pub(crate) async fn check(
     }
     other_bakers::check_duplicates(report, &instances).await;
     other_bakers::check_hidden(report, inventory, bakers.intended_baker());
+
+    let readiness = Readiness {
+        frontend: &frontend,
+        clients: &clients,
+        cluster_keys: &keys,
+    };
+    readiness.report(report).await;
 }
 
 /// Points out the keys whose policy still lets them register consensus keys.

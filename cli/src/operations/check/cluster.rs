@@ -128,22 +128,36 @@ impl Cluster<'_> {
     ) -> Result<()> {
         let (chain, _) = octez_node.head().await?;
 
-        // The node fetches the delegate's keys only every few minutes.
-        let mut registered = match self.config.baker {
-            Some(baker) => octez_node.delegate_keys(baker).await?,
-            None => Vec::new(),
-        };
-        if self.status.is_migrating() {
-            registered.retain(|key| key.pending.is_some());
+        if let Some(baker) = self.config.baker {
+            // The node fetches the delegate's keys only every few minutes.
+            let registered = octez_node.delegate_keys(baker).await?;
+            self.compare_with_registration(baker, &registered, chain, problems);
         }
+        self.check_attestations(report, octez_node, chain).await
+    }
+
+    fn compare_with_registration(
+        &self,
+        baker: PublicKeyHash,
+        registered: &[DelegateKey],
+        chain: ChainId,
+        problems: &mut Vec<Problem>,
+    ) {
+        let phase = self.keys.phase(baker, registered);
         let enrolled = |hash| {
             self.keys
                 .enrolled(hash)
                 .map(|key| (key.enabled, &key.policy))
         };
-        let mut needed =
-            diagnose_registered_keys(&registered, chain, enrolled, &self.status.rivals);
-        needed.extend(self.unregistered_companions(&registered, chain));
+        let mut needed = diagnose_registered_keys(
+            baker,
+            registered,
+            phase,
+            chain,
+            enrolled,
+            &self.status.rivals,
+        );
+        needed.extend(self.unregistered_companions(registered, chain));
         problems.retain(|problem| {
             let is_registered = registered.iter().any(|key| Some(key.hash) == problem.key);
             !(problem.code == Code::CompanionUnregistered && is_registered)
@@ -156,8 +170,6 @@ impl Cluster<'_> {
                 .any(|known| known.key == new.key && known.severity <= Severity::Soon)
         });
         problems.extend(needed);
-
-        self.check_attestations(report, octez_node, chain).await
     }
 
     fn unregistered_companions(&self, registered: &[DelegateKey], chain: ChainId) -> Vec<Problem> {
@@ -216,7 +228,10 @@ impl Cluster<'_> {
 
         // Only a packaged node also considers containers that hide both their wallet and ports.
         let Survey {
-            mut programs, gaps, ..
+            mut programs,
+            unidentified_signers,
+            gaps,
+            ..
         } = Survey::run(self.machine.is_service());
         programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
         let local_node = LocalNode::running(&self.config, &self.keys);
@@ -244,7 +259,10 @@ impl Cluster<'_> {
         };
         report.record_search(
             "no other signer with your keys was found on this host",
-            finding.map(|finding| self.with_device_advice(finding)),
+            finding
+                .map(|finding| self.with_device_advice(finding))
+                .into_iter()
+                .chain(unidentified_signers.iter().map(signers::unidentified)),
             &gaps,
         );
     }

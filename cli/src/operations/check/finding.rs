@@ -149,8 +149,8 @@ impl Finding {
     }
 
     pub(super) fn with_commands(mut self, fix: impl fmt::Display, commands: Vec<String>) -> Self {
-        self.problem.commands = commands;
-        self.with_fix(format!("{fix}:"))
+        self.problem = self.problem.with_commands(fix, commands);
+        self
     }
 
     /// Lets the check pass despite this finding.

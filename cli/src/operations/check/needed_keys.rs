@@ -13,6 +13,9 @@ use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::local::octez::Program;
 
+const ADD_ALIASES: &str = "Add each alias that it should bake with, keeping the existing ones, and \
+    restart it. With the Octez packages, extend BAKER_KEY in /etc/default/octez-baker.";
+
 /// Checks the baker's command line and its wallet. `keys` are the cluster's keys that the wallet
 /// requests from the load balancer.
 pub(super) fn check(report: &mut Report, client: &WalletClient<'_>, keys: &[&RosterKey]) {
@@ -77,6 +80,19 @@ fn check_command_line(
         named.extend(peer_keys);
     }
 
+    // Another host may be baking with the current keys, so this doesn't fail the check.
+    for key in &client.keys_elsewhere {
+        if key.pending.is_none() && client.can_sign_with(key.hash) && !named.contains(&key.hash) {
+            let diagnosis = format!(
+                "The command line of {} omits {}, which is still active",
+                baker.name(),
+                client.alias_for(key.hash)
+            );
+            let finding = Finding::new(LocalCode::BakerLacksKey, Severity::Later, diagnosis);
+            report.add(finding.with_fix(ADD_ALIASES).advisory());
+        }
+    }
+
     // `KeyRole::Baker` is the delegate's manager key. Beside a consensus key, it is only used for
     // operations.
     let baking = keys
@@ -105,10 +121,8 @@ fn check_command_line(
         "The command line of {} names its keys, but not {aliases}",
         baker.name()
     );
-    let mut finding = Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(
-        "Add each alias that it should bake with, and restart it. With the Octez packages, set \
-         BAKER_KEY in /etc/default/octez-baker.",
-    );
+    let mut finding =
+        Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(ADD_ALIASES);
     finding.problem.key = needed;
     report.add(finding);
 }

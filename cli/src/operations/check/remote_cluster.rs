@@ -60,6 +60,12 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
     // Missed attestations start out with a low severity, but only so that a restart triggers no
     // alert.
     let mut finding = Finding::from(problem);
+    if finding.problem.code == Code::BakerNotReady {
+        finding = finding.with_fix(
+            "If those keys are for this host's baker, fix what the rest of this report says about \
+             it, and check again.",
+        );
+    }
     if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(
             "Fix any other problems listed here. If levels are still being missed, run \

@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use reqwest::Url;
-use rules::state::KeyRole;
-use status::Severity;
 use status::phrasing::join_with_and;
+use status::{Phase, Severity};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -27,7 +26,9 @@ pub(super) async fn check_is_running(
     inventory: &HostInventory,
     client: &WalletClient<'_>,
 ) {
-    let is_waiting = client.needed_keys.iter().all(|key| key.pending.is_some());
+    // The wallet's keys don't show which delegate an unregistered key is meant for, so this
+    // treats a delegate without any of our keys like one whose keys are pending.
+    let is_waiting = Phase::of_listed(&client.needed_keys) != Some(Phase::Active);
     // An address in a container's wallet may not be reachable from the host.
     let bakes_here = client
         .bakers
@@ -84,10 +85,7 @@ pub(super) fn check_is_replaced(
     inventory: &HostInventory,
     client: &WalletClient<'_>,
 ) {
-    let has_switched = client
-        .needed_keys
-        .iter()
-        .any(|key| key.role == KeyRole::Consensus && key.pending.is_none());
+    let has_switched = Phase::of_listed(&client.needed_keys) == Some(Phase::Active);
     if !has_switched || !client.keys_elsewhere.is_empty() {
         return;
     }

@@ -4,7 +4,8 @@ use node::exit::ExitError;
 use node::input::without_secrets;
 use serde_json::{Value, json};
 use status::phrasing::join_with_and;
-use status::{Headline, Outlook, Severity};
+use status::{Code, Headline, Outlook, Severity};
+use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
 use crate::Result;
@@ -97,6 +98,16 @@ impl Report {
         for finding in findings {
             self.add(finding);
         }
+    }
+
+    pub(super) fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    /// Drops a problem of the cluster that this check has just solved.
+    pub(super) fn resolve(&mut self, code: Code, key: PublicKeyHash) {
+        self.findings
+            .retain(|finding| finding.problem.code != code || finding.problem.key != Some(key));
     }
 
     /// Lets the check pass despite the findings with these codes.

@@ -5,6 +5,7 @@ use status::Severity;
 use super::finding::{Finding, LocalCode};
 use crate::local::octez::Program;
 use crate::local::old_signer::DetectedSigner;
+use crate::local::shell_command::NotInspected;
 use crate::local::stopping::{how_to_unbind, stop_command};
 
 pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
@@ -37,6 +38,14 @@ pub(super) fn finding(detected: &DetectedSigner<'_>) -> Option<Finding> {
         "If a baker uses it too, you could be slashed. Remove the key from it, or stop it \
          permanently",
     ))
+}
+
+/// This is only a hint, because the unit may have nothing to do with the cluster's keys.
+pub(super) fn unidentified(unit: &NotInspected) -> Finding {
+    Finding::new(LocalCode::NotInspected, Severity::Nothing, unit.to_string()).with_fix(
+        "If it starts a signer with a key that is also in Quorate, stop and disable it, or you \
+         could be slashed after a reboot.",
+    )
 }
 
 fn describe(signer: &Program) -> String {

@@ -65,7 +65,13 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
                 "no other signer with your keys was found on this host",
                 detected_signers
                     .iter()
-                    .filter_map(|signer| self.signer_finding(signer)),
+                    .filter_map(|signer| self.signer_finding(signer))
+                    .chain(
+                        self.inventory
+                            .unidentified_signers
+                            .iter()
+                            .map(signers::unidentified),
+                    ),
                 &self.inventory.gaps,
             );
         }
@@ -180,12 +186,27 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
             return;
         }
 
-        let findings = requested.intersection(&keys.not_enrolled).map(|key| {
-            let diagnosis = format!("Your baker requests {key}, which is not enrolled");
-            Finding::new(LocalCode::KeyNotEnrolled, Severity::Now, diagnosis)
-                .with_command("On a node, run", "quorate status")
-        });
+        let findings = requested
+            .intersection(&keys.not_enrolled)
+            .map(|key| self.not_enrolled(*key));
         report.record("the keys that your baker requests are enrolled", findings);
+    }
+
+    fn not_enrolled(&self, key: PublicKeyHash) -> Finding {
+        let mut holders = self
+            .clients
+            .iter()
+            .filter(|client| client.can_sign_with(key));
+        if self.requested_key != Some(key) && holders.all(|client| client.bakes_without(key)) {
+            let diagnosis = format!("The wallet has an alias for {key}, which is not enrolled");
+            return Finding::new(LocalCode::KeyNotEnrolled, Severity::Nothing, diagnosis).with_fix(
+                "Your baker doesn't bake with that key, so this is harmless if you have retired it.",
+            );
+        }
+
+        let diagnosis = format!("Your baker requests {key}, which is not enrolled");
+        Finding::new(LocalCode::KeyNotEnrolled, Severity::Now, diagnosis)
+            .with_command("On a node, run", "quorate status")
     }
 
     fn aliases(&self) -> impl Iterator<Item = &Alias> {

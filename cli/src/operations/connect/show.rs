@@ -38,7 +38,7 @@ pub(crate) fn run(machine: &Machine, inventory: &HostInventory) {
             ));
         }
     }
-    for gap in &inventory.gaps {
+    for gap in inventory.gaps.iter().chain(&inventory.unidentified_signers) {
         output::warning(&gap.to_string());
     }
 }

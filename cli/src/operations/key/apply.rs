@@ -9,8 +9,8 @@ use node::config::Config;
 use rules::change::Intent;
 
 use super::change::nothing_changed;
-use super::check;
 use super::observation_period::{Notice, ObservationPeriod};
+use super::{check, pending};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
@@ -38,6 +38,13 @@ pub(crate) async fn apply(
     }
     plan::check(&reports, &steps).map_err(nothing_changed)?;
     check_signature_modes(&node, &steps).await?;
+
+    let disabled: Vec<_> = wanted
+        .iter()
+        .filter(|declared| !declared.enabled)
+        .map(|declared| declared.enrollment.public_key.hash())
+        .collect();
+    pending::warn(config, node.status().await.ok().as_ref(), &disabled).await;
 
     let clearance = Preflight::new(config, EntryPoint::KeyCommand, prompt)?
         .with_intent(Intent {

@@ -21,10 +21,10 @@ use serde::Serialize;
 use status::phrasing::redundant_bakers_advice;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
-use super::dropped_items;
 use super::node_names::NodeNames;
 use super::observation_period::{Notice, ObservationPeriod};
 use super::policy_edit::{PolicyEdit, ResolvedEdit};
+use super::{dropped_items, pending};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::to_state;
@@ -170,9 +170,23 @@ impl KeyChange {
                 warnings.push(format!("{key} has attested in the last minute"));
             }
 
+            // Unless a person can act on this warning, it must not delay the stop.
+            let warn_if_pending = async || {
+                if let Ok(config) = Config::load(file) {
+                    pending::warn(&config, node.status().await.ok().as_ref(), &[key]).await;
+                }
+            };
+            if self.prompt.is_attended() {
+                warn_if_pending().await;
+            }
             self.prompt
                 .confirm_despite(&warnings, &format!("Stop signing with {key} on all nodes?"))?;
-            drain(&node, ChangeOutput::new(node.propose(command).await?)).await
+
+            let change = ChangeOutput::new(node.propose(command).await?);
+            if !self.prompt.is_attended() {
+                warn_if_pending().await;
+            }
+            drain(&node, change).await
         })
     }
 

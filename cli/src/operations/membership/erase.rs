@@ -25,6 +25,7 @@ use crate::Result;
 use crate::local::machine::{Machine, systemctl};
 use crate::local::user;
 use crate::operations::config::settings;
+use crate::operations::key::pending;
 use crate::recovery::backups;
 use crate::ui::{Progress, Prompt, Style, Text, output, prompt};
 
@@ -32,7 +33,10 @@ const UNCHANGED: &str = "nothing was deleted.";
 
 pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
     let config = machine.config()?;
-    check_unneeded(machine, &config, prompt).await?;
+    // Wait for the status first: a node that has just started may be about to learn that it was
+    // removed.
+    let status = running_status(machine).await?;
+    check_unneeded(machine, &config, status.as_ref(), prompt).await?;
 
     let (keys, key_files): (BTreeSet<_>, Vec<_>) = secret_files(&config.keystores).unzip();
     if keys.is_empty() && !machine.has_node() {
@@ -41,6 +45,11 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
             config.data_dir.display()
         ))?;
     }
+
+    // A key in an HSM or a device has no file here.
+    let enrolled = status.iter().flat_map(|status| &status.keys);
+    let affected = Vec::from_iter(enrolled.map(|key| key.key).chain(keys.iter().copied()));
+    pending::warn(&config, status.as_ref(), &affected).await;
     prompt.require(&question(&keys), UNCHANGED)?;
 
     // The node may have regained its quorum while the question was open.
@@ -101,10 +110,12 @@ fn may_be_member(machine: &Machine, config: &Config) -> bool {
 /// it has both a quorum and an enabled key. That leaves a node that is stopped or has no quorum. It
 /// may have been replaced, or it may be the last survivor that a recovery needs, and it can't tell
 /// which. A person must then decide, unless there is proof that the key signs without it.
-async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> Result<()> {
-    // Wait for the status first: a node that has just started may be about to learn that it was
-    // removed.
-    let status = running_status(machine).await?;
+async fn check_unneeded(
+    machine: &Machine,
+    config: &Config,
+    status: Option<&Status>,
+    prompt: Prompt,
+) -> Result<()> {
     if !may_be_member(machine, config) {
         return Ok(());
     }
@@ -118,7 +129,7 @@ async fn check_unneeded(machine: &Machine, config: &Config, prompt: Prompt) -> R
         return ask_if_unneeded("is stopped");
     };
     if status.fault_tolerance.is_some() || enabled_key(machine).await?.is_none() {
-        return check_not_signing(machine, &status).await;
+        return check_not_signing(machine, status).await;
     }
 
     let Some(report) = &status.removal else {

@@ -4,8 +4,7 @@
 //! copy before the node stores them, so a second run can resume from that copy. They are then
 //! enrolled and sent to the other nodes. Registering them is left to the operator, and comes last.
 
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{self, Path, PathBuf};
+use std::path::PathBuf;
 
 use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
@@ -20,14 +19,14 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
 use super::register::{self, ROLES};
-use super::{add, chain, secrets, send};
+use super::{add, chain, offline_copy, secrets, send};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::user;
 use crate::operations::key::chosen_password::{self, Purpose};
 use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
-use crate::ui::{Prompt, output};
+use crate::ui::{Prompt, output, prompt};
 
 /// Where the new keys are, and whose keys they replace.
 pub(crate) struct Rotate {
@@ -59,8 +58,16 @@ impl NewKey {
 }
 
 impl Rotate {
-    pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+    pub(crate) async fn run(mut self, machine: &Machine) -> Result<()> {
         add::require_cluster(machine).await?;
+        if self.generate
+            && self.prompt.is_attended()
+            && let Err(error) = offline_copy::check_is_durable(&self.wallet)
+        {
+            prompt::remark(&error.message);
+            self.wallet = offline_copy::ask_for_directory().await?;
+        }
+
         let octez_node = chain::choose_octez_node(machine, self.octez_node.as_deref()).await?;
         let baker =
             Baker::choose(&octez_node, self.baker.or(machine.config()?.baker), None).await?;
@@ -144,7 +151,7 @@ impl Rotate {
 
         // Fail before asking any more questions if the keys could not be saved.
         self.unused_path()?;
-        self.warn_if_on_own_disk(&machine.config()?.data_dir);
+        offline_copy::warn_if_at_risk(&self.wallet, &machine.config()?.data_dir);
         generate_keys()
     }
 
@@ -157,22 +164,6 @@ impl Rotate {
             join_with_and(names)
         );
         self.prompt.require(&question, "nothing was changed.")
-    }
-
-    fn warn_if_on_own_disk(&self, data_dir: &Path) {
-        let Some(device) = device_of(&self.wallet) else {
-            return;
-        };
-        if [data_dir, Path::new("/")]
-            .map(device_of)
-            .contains(&Some(device))
-        {
-            output::warning(&format!(
-                "{} is on this node's own disk, so that copy of the keys would be lost with the \
-                 node. Check that your removable storage is mounted, or move the copy afterward.",
-                self.wallet.display()
-            ));
-        }
     }
 
     /// Returns where to save generated keys, unless that would overwrite earlier ones.
@@ -237,14 +228,6 @@ impl Rotate {
     }
 }
 
-/// Identifies the file system on which a directory is, or would be created.
-fn device_of(dir: &Path) -> Option<u64> {
-    path::absolute(dir)
-        .ok()?
-        .ancestors()
-        .find_map(|dir| Some(dir.metadata().ok()?.dev()))
-}
-
 /// A pending key has no attestations yet, so the preflight check can't tell who else has it.
 fn warn_if_registered(keys: &[&NewKey], baker: &Baker) {
     for new in keys
@@ -295,7 +278,10 @@ fn objection_to_key(
         .keys
         .iter()
         .any(|current| current.hash == key.hash && current.pending.is_none());
-    if is_active || key.hash == baker.address {
+    if key.hash == baker.address {
+        return Some("is already in use as your manager key. Generate a new key instead");
+    }
+    if is_active {
         return Some("is already in use. To move it into Quorate, run `quorate key add`");
     }
 

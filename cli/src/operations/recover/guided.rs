@@ -15,7 +15,7 @@ use node::octez_node::OctezNode;
 use node::peers::probe::fetch_fingerprint;
 use rules::change::{Intent, Resume};
 use status::phrasing::{join_with_and, join_with_or};
-use status::{Status, manual};
+use status::{Phase, Status, manual};
 use tezos::PublicKeyHash;
 
 use super::restore::{describe_age, explain_disabled_keys, restore};
@@ -160,6 +160,13 @@ pub(crate) async fn from_backups(
             .collect(),
     };
 
+    let recovered: Vec<_> = old
+        .keys
+        .iter()
+        .filter_map(|(hash, key)| key.enrolled.to_own_key(*hash))
+        .collect();
+    let phase = Phase::of(&recovered, baker.address, &baker.keys);
+
     // If the backup predates a key rotation, a cluster that is still running has only the baker's
     // current key.
     baker
@@ -170,17 +177,8 @@ pub(crate) async fn from_backups(
         .await?;
 
     // During a migration to new keys, the active ones must stay in the previous signer.
-    if old.keys.values().all(|key| key.enrolled.is_new_key()) {
-        for key in baker
-            .keys
-            .extract_if(.., |key| !old.keys.contains_key(&key.hash))
-        {
-            output::warning(&format!(
-                "your baker also uses {}, which is not in the backup. That is expected while \
-                 your previous signer has it. Otherwise, run `quorate key add` afterward.",
-                key.hash
-            ));
-        }
+    if phase.is_waiting() {
+        leave_other_keys_out(&mut baker, old);
     }
     options
         .sources
@@ -205,6 +203,25 @@ pub(crate) async fn from_backups(
         ));
     }
     Ok(())
+}
+
+/// Keeps the recovery from asking for those of the baker's keys that the old cluster didn't have.
+fn leave_other_keys_out(baker: &mut Baker, old: &OldCluster) {
+    for key in baker
+        .keys
+        .extract_if(.., |key| !old.keys.contains_key(&key.hash))
+    {
+        let advice = if key.hash == baker.address {
+            "It is your manager key, so leave it in your current signer."
+        } else {
+            "That is expected while your previous signer has it. Otherwise, run `quorate key add` \
+             afterward."
+        };
+        output::warning(&format!(
+            "your baker also uses {}, which is not in the backup. {advice}",
+            key.hash
+        ));
+    }
 }
 
 /// Reads the backups that the operator has supplied, and checks that a guided recovery can use

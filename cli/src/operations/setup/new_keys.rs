@@ -3,23 +3,18 @@
 //! This is a key rotation whose steps are spread over the setup. The keys are enrolled before the
 //! other nodes join, and the commands that register them come last.
 
-use std::path::PathBuf;
-
-use node::admin::{KeyPolicyReport, KeyReports};
+use node::admin::KeyReports;
 use node::exit::ExitError;
-use node::input::expand_path_argument;
 use node::octez_node::OctezNode;
-use raft_store::disk;
 use status::Status;
 use tezos::PublicKeyHash;
 
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::local::user;
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
-use crate::operations::onboarding::register;
 use crate::operations::onboarding::rotate::Rotate;
+use crate::operations::onboarding::{offline_copy, register};
 use crate::operations::{next_steps, with_progress};
 use crate::ui::{output, prompt};
 
@@ -75,10 +70,7 @@ pub(super) async fn enroll(
         "\nBackups contain no keys, so Quorate saves an encrypted copy of the new ones for you to \
          keep offline. Choose a directory on removable storage, such as /media/usb/new-keys.",
     );
-    let wallet = prompt::ask("Directory for the copy", None, "--no-key", async |text| {
-        prepare_directory(text)
-    })
-    .await?;
+    let wallet = offline_copy::ask_for_directory().await?;
 
     // An interrupted run may have saved the keys already.
     let has_keys = wallet.join("secret_keys").exists();
@@ -125,17 +117,7 @@ async fn check_is_resuming(machine: &Machine, baker: &Baker) -> Result<()> {
     )))
 }
 
-fn prepare_directory(text: &str) -> Result<PathBuf> {
-    let dir = expand_path_argument(text).map_err(ExitError::failed)?;
-    user::check_links(&dir)?;
-    if !dir.is_absolute() || dir.is_file() {
-        return Err(ExitError::failed("Type the full path of a directory."));
-    }
-    disk::create_dir(&dir).map_err(ExitError::io)?;
-    Ok(dir)
-}
-
-/// A cluster whose keys have never signed, and aren't active yet.
+/// A cluster whose keys aren't active yet.
 pub(super) struct Migration {
     manager: PublicKeyHash,
     unregistered: Vec<PublicKeyHash>,
@@ -151,21 +133,21 @@ impl Migration {
 
         let reports = machine.admin_client()?.keys().await?;
         let mut keys = reports.enabled();
-        let are_unused = keys
-            .iter()
-            .filter_map(|key| reports.enrolled(*key))
-            .all(KeyPolicyReport::is_new_key);
+        // A key that has signed needs no steps, and must never be registered again once retired.
+        keys.retain(|hash| {
+            let key = reports
+                .enrolled(*hash)
+                .and_then(|key| key.to_own_key(*hash));
+            key.is_some_and(|key| key.may_be_new())
+        });
         // `quorate key split` prints the proof of a threshold key, which no node can make.
-        if keys.is_empty() || !are_unused || keys.iter().any(|key| reports.has_share(*key)) {
+        if keys.is_empty() || keys.iter().any(|key| reports.has_share(*key)) {
             return Ok(None);
         }
 
         let registered =
             with_progress("Querying octez-node", octez_node.delegate_keys(manager)).await?;
-        if registered
-            .iter()
-            .any(|key| key.pending.is_none() && keys.contains(&key.hash))
-        {
+        if !reports.phase(manager, &registered).is_waiting() {
             return Ok(None);
         }
 
