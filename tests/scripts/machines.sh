@@ -9,6 +9,7 @@ name() { echo "q$$-$1"; }
 declare -A pid launcher
 declare -A host=([n1]=10.0.0.1 [n2]=10.0.0.2 [n3]=10.0.0.3 [n4]=10.0.0.4 [n5]=10.0.0.5 [n6]=10.0.0.6 [baker]=10.0.0.10)
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
+cycle_levels=15
 
 clean_up() {
 	rm -f "$dir/baking"
@@ -73,7 +74,7 @@ boot() { # boot MACHINE
 
 create() { # create MACHINE
 	case $1-$way in
-	n3-* | n6-*) new_debian trixie "$dir/$1" "${more_packages:-}" ;;
+	n3-* | n6-* | *-life) new_debian trixie "$dir/$1" "${more_packages:-}" ;;
 	baker-container) new_debian bookworm "$dir/$1" podman,crun,netavark ;;
 	*) new_debian bookworm "$dir/$1" "${more_packages:-}" ;;
 	esac
@@ -91,13 +92,27 @@ on() { # on MACHINE COMMANDS
 		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 NODE=10.0.0.1 bash -euc "cd /root; $2"
 }
 
+add_admin() { # add_admin MACHINE: an ordinary user with sudo
+	on "$1" "useradd --create-home admin; echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
+		echo '127.0.0.1 localhost debian' >/etc/hosts"
+}
+
+destroy() { # destroy MACHINE
+	on "$1" 'systemctl poweroff' || true
+	timeout 120 tail --pid "${launcher[$1]}" -f /dev/null
+	unset "pid[$1]"
+	ip -n "$(name switch)" link delete "$1"
+	ip netns delete "$(name "$1")"
+	rm -rf "${dir:?}/$1"
+}
+
 create_machines() {
 	local machine
 	ip netns add "$(name switch)"
 	ip -n "$(name switch)" link add bridge type bridge
 	ip -n "$(name switch)" link set bridge up
 	for machine in "${machines[@]}"; do create "$machine"; done
-	echo "four machines run after $SECONDS s; n3 has Debian 13, the others 12"
+	echo "four machines run after $SECONDS s, with Debian $(cat "$dir"/*/etc/debian_version | xargs)"
 }
 
 eventually() { # eventually MACHINE COMMANDS: retries for two minutes
@@ -119,13 +134,13 @@ install_octez() { # install_octez WAY: the baker's wallet gets the secret key, w
 	client import secret key baker "$(cat "$dir/secret")"
 }
 
-# Starts baking with an octez-signer on the port that the load balancer prefers. Keys that are registered now become active at level 43200.
-bake_with_old_signer() { # bake_with_old_signer FIRST_LEVEL
+# Starts baking with an octez-signer on the port that the load balancer prefers. The cycles are short, so new keys become active in minutes.
+bake_with_old_signer() {
 	printf '[Service]\nUser=tzsigner\nExecStart=/usr/bin/octez-signer launch http signer\n[Install]\nWantedBy=multi-user.target\n' \
 		>"$dir/baker/etc/systemd/system/octez-signer.service"
 	on baker "runuser -u tzsigner -- octez-signer import secret key baker $(cat "$dir/secret")
 		systemctl enable --quiet --now octez-signer
-		echo $1 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node"
+		echo $cycle_levels >/chain/cycle; echo 43200 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node"
 	eventually baker 'curl -f 127.0.0.1:6732/authorized_keys && curl -f 127.0.0.1:8732/version'
 	client import secret key baker "http://127.0.0.1:6732/$key" --force
 	on baker 'systemctl start octez-baker'
@@ -134,6 +149,8 @@ bake_with_old_signer() { # bake_with_old_signer FIRST_LEVEL
 
 register_keys() { # register_keys FILE: runs the octez-client commands that were printed there
 	local words
+	# Both keys must be registered in the same cycle.
+	[ $(($(last_baked) % cycle_levels)) -lt $((cycle_levels - 2)) ] || wait_for_level $(($(last_baked) + 2))
 	tr -d '\r' <"$1" | grep -oE 'set (companion|consensus) key for .*' | while read -r words; do client "$words" </dev/null >/dev/null; done
 	on baker 'test -e /chain/pending-companion -a -e /chain/pending-consensus'
 }

@@ -14,9 +14,8 @@ password='correct horse battery staple'
 ping_secret=ping-secret-4f1c
 
 allow_login() { # allow_login MACHINE
-	on "$1" "useradd --create-home admin; echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
-		install -D -o admin /dev/stdin /home/admin/.ssh/authorized_keys
-		echo '127.0.0.1 localhost debian' >/etc/hosts" <"$dir/id.pub"
+	add_admin "$1"
+	on "$1" 'install -D -o admin /dev/stdin /home/admin/.ssh/authorized_keys' <"$dir/id.pub"
 }
 
 write_inventory() {
@@ -34,7 +33,7 @@ try_playbook() { # try_playbook OPTION...: the output is in $dir/run
 		ANSIBLE_SSH_CONTROL_PATH_DIR="$dir/ssh" \
 		ANSIBLE_SSH_ARGS="-F none -o UserKnownHostsFile=/dev/null -o ControlMaster=auto -o ControlPersist=5s" \
 		ansible-playbook --verbose --user admin --private-key "$dir/id" --inventory "$dir/inventory.yml" \
-		--extra-vars "@$dir/secrets.yml" deploy/ansible/site.yml "$@" </dev/null >"$dir/run" 2>&1 || status=$?
+		--extra-vars "@$dir/secrets.yml" "${site:-deploy/ansible/site.yml}" "$@" </dev/null >"$dir/run" 2>&1 || status=$?
 	cat "$dir/run" >>"$dir/all-runs"
 	return $status
 }
@@ -50,11 +49,7 @@ require_refusal() { # require_refusal TEXT OPTION...
 
 reimage() { # reimage MACHINE
 	on "$1" 'journalctl --no-pager' >>"$dir/journals"
-	on "$1" 'systemctl poweroff' || true
-	timeout 120 tail --pid "${launcher[$1]}" -f /dev/null
-	ip -n "$(name switch)" link delete "$1"
-	ip netns delete "$(name "$1")"
-	rm -rf "${dir:?}/$1"
+	destroy "$1"
 	create "$1"
 	allow_login "$1"
 	# The machine has a new hardware address.
@@ -64,14 +59,31 @@ reimage() { # reimage MACHINE
 cluster_id() { on "$1" 'quorate status --json' | grep -o '"cluster_id":"[0-9a-f]*"'; }
 started_at() { on "$1" 'systemctl show --value -p ActiveEnterTimestampMonotonic quorate'; }
 
+# Stops a first run just before it fetches the offline copy. Afterward, the inventory starts with a node that doesn't have it.
+interrupt_and_reorder() {
+	cp -r deploy/ansible "$dir/interrupted"
+	echo '- fail: { msg: interrupted }' >"$dir/interrupted/tasks/offline-copy.yml"
+	if site=$dir/interrupted/site.yml try_playbook -e quorate_create_cluster=true; then fail 'the playbook was not interrupted'; fi
+	on n1 'test -e /etc/quorate/new-keys/secret_keys'
+
+	sed -i '/paris:/,+1d; /ohio:/i\    paris:\n      ansible_host: 10.0.0.1' "$dir/inventory.yml"
+	if try_playbook; then fail 'the playbook succeeded although the baker is not connected'; fi
+	cmp "$dir"/new-keys-*/secret_keys "$dir/n1/etc/quorate/new-keys/secret_keys"
+	rm -r "$dir"/new-keys-*
+}
+
 install_cluster() {
 	require_refusal quorate_create_cluster=true
-	bake_with_old_signer 43150
-	[ "$way" != import ] || on baker 'systemctl disable --quiet --now octez-signer'
+	playbook --check -e quorate_create_cluster=true
+	for machine in "${machines[@]}"; do on "$machine" '! command -v quorate'; done
+
+	bake_with_old_signer
+	if [ "$way" = import ]; then on baker 'systemctl disable --quiet --now octez-signer'; else interrupt_and_reorder; fi
 	playbook -e quorate_create_cluster=true
 
 	if [ "$way" = new-keys ]; then
 		grep -q encrypted: "$dir"/new-keys-*/secret_keys
+		on n1 'test ! -e /etc/quorate/new-keys'
 		register_keys "$dir"/new-keys-*/register.txt
 	fi
 	playbook -e quorate_create_cluster=true
@@ -107,6 +119,7 @@ upgrade() {
 replace_first_node() {
 	reimage n1
 	require_refusal "Don't use --limit" --limit paris -e quorate_create_cluster=true
+	playbook --check
 	playbook -e quorate_create_cluster=true
 	[ "$(cluster_id n1)" = "$(cluster_id n2)" ]
 	on n3 '! find /var/lib/quorate -name "tz*" | grep .'
@@ -117,8 +130,7 @@ replace_first_node() {
 
 respect_stops() {
 	on n1 "quorate key disable $key --yes"
-	playbook -e quorate_create_cluster=true
-	require_no_change
+	require_refusal "$key.*is disabled" -e quorate_create_cluster=true
 	on n1 'quorate status --json' | grep -q key_disabled
 
 	on n2 'systemctl disable --quiet --now quorate'
@@ -152,6 +164,10 @@ if [ "$way" = new-keys ]; then
 	upgrade
 	replace_first_node
 	require_lost_levels 0 "$first_level"
+
+	on baker 'systemctl stop quorate-follow quorate-haproxy'
+	require_refusal 'Run `quorate check` on this host'
+	echo "the playbook fails while the baker is losing levels"
 else
 	respect_stops
 fi

@@ -3,7 +3,7 @@
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as upgrade.md says. Needs root.
 #
 #   tests/scripts/test-install.sh packages|manager|tezbake|container|firewalls PACKAGE.deb    install.md, with one way to run octez
-#   tests/scripts/test-install.sh new-keys PACKAGE.deb                                        install.md, while an old signer bakes
+#   tests/scripts/test-install.sh new-keys PACKAGE.deb                                        the whole manual, with test-life.sh
 #   tests/scripts/test-install.sh by-hand PACKAGE.deb [NEWER.deb]
 #
 # `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use. `container` runs the baker in
@@ -12,6 +12,7 @@ set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
 package=$(realpath "$2")
+[ "$way" != new-keys ] || exec tests/scripts/test-life.sh "$package"
 newer=${3:+$(realpath "$3")}
 . tests/scripts/machines.sh
 dpkg-deb --extract "$package" "$dir/package"
@@ -34,7 +35,6 @@ create_machines
 started=$(date +%s)
 
 octez=${way/firewalls/packages}
-octez=${octez/new-keys/packages}
 install_octez "${octez/by-hand/packages}"
 
 # Adds --yes to the commands that would prompt. Older manuals have a variable for it.
@@ -139,19 +139,10 @@ person() {
 	asked=$(date +%s%3N)
 	answer 'your baker \(' "$key"
 	answer 'Ping URL' later
-	if [ "$way" = new-keys ]; then
-		answer 'Which way' ''
-		answer 'Directory for the copy:' /media/usb/new-keys
-		answer 'Authorized key \(' "$(create_request_key </dev/null)"
-		answer 'has a copy' yes
-		answer 'Choose a password' 'correct horse battery'
-		answer 'Repeat the password' 'correct horse battery'
-	else
-		answer 'Which way' import
-		answer '\(hidden\):' "$(cat "$dir/secret")"
-		answer 'Authorized key \(' "$(create_request_key </dev/null)"
-		answer 'after a reboot' yes
-	fi
+	answer 'Which way' import
+	answer '\(hidden\):' "$(cat "$dir/secret")"
+	answer 'Authorized key \(' "$(create_request_key </dev/null)"
+	answer 'after a reboot' yes
 	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
 	answer 'both of them yours' yes
 	echo "$(shown "$healthy") Ready $(($(date +%s%3N) - asked)) ms after the first question" >&2
@@ -209,64 +200,6 @@ with_setup() {
 	unused_level=$(($(last_baked) + 5))
 	on baker "echo $unused_level >/chain/level; rm /chain/seconds"
 }
-
-# Every check passes, and no node would raise an alert. The status mentions TEXT.
-require_calm() { # require_calm TEXT
-	local machine
-	for machine in n1 n2 n3; do on baker "curl -fsS -o /dev/null ${host[$machine]}:7201/baking"; done
-	for machine in "${machines[@]}"; do eventually "$machine" "quorate check && quorate status | grep '$1'"; done
-	on n1 'quorate status'
-}
-
-with_new_keys() {
-	follow 1 n1 n2 n3 baker
-	bake_with_old_signer 43155
-	touch "$dir/terminal"
-	person | on n1 "script -qefc '$(step 2)' /dev/null" >"$dir/terminal"
-	cat "$dir/terminal"
-	in_terminal baker "$(shown 'quorate connect 10.*')"
-	require_calm 'not registered on the chain yet'
-
-	register_keys "$dir/terminal"
-	require_calm 'in cycle 3, at level 43200'
-	on baker 'systemctl is-active octez-signer && ! quorate check | grep "turned off"'
-	# Between two levels, so that the baker doesn't notice.
-	wait_for_level $(($(last_baked) + 1))
-	on baker 'systemctl stop octez-signer; ! quorate check --json; systemctl start octez-signer' | grep -o current_signer_down
-
-	wait_for_level 43201
-	on baker 'grep -x "43199 old" /chain/baked && grep -x "43200 quorate" /chain/baked'
-	require_calm 'Quorate is signing'
-	on baker 'quorate check' | tee "$dir/out"
-	on baker "$(grep -A 2 'can be turned off' "$dir/out" | grep systemctl); ! systemctl is-active octez-signer"
-	wait_for_level $(($(last_baked) + 2))
-	# The baker has restarted once.
-	require_lost_levels 1
-	for machine in n1 n2 n3; do on $machine "! ls /var/lib/quorate/keys | grep $key"; done
-}
-
-remove_and_reinstall() {
-	on n2 'apt-get remove -y quorate' >"$dir/out" 2>&1
-	follow 1 n2
-	grep 'run `quorate setup`' "$dir/out"
-	on n2 '! systemctl is-active quorate'
-	in_terminal n2 'quorate setup'
-	eventually n2 'systemctl start quorate-backup && quorate check'
-	echo "a reinstalled node starts at boot again"
-
-	on baker 'apt-get purge -y quorate 2>&1' | grep 'quorate-haproxy.service was kept'
-	on baker 'systemctl is-active quorate-haproxy'
-	follow 1 baker
-	on baker 'systemctl is-active quorate-follow && systemctl disable --now quorate-haproxy && apt-get purge -y quorate' >"$dir/out" 2>&1
-	on baker '! find /etc/systemd -name "quorate*" | grep .'
-	echo "a purge keeps a load balancer only if it is in use"
-}
-
-if [ "$way" = new-keys ]; then
-	with_new_keys
-	remove_and_reinstall
-	exit
-fi
 
 unused_level=1081
 if [ "$way" = by-hand ]; then by_hand; else with_setup; fi

@@ -20,6 +20,18 @@
     get_checksum: false
   register: load_balancer
 
+- name: Look for new keys that an interrupted run has left
+  ansible.builtin.stat:
+    path: /etc/quorate/new-keys/secret_keys
+    get_checksum: false
+  register: saved_keys
+
+- name: Note whether the node has them
+  ansible.builtin.group_by:
+    key: quorate_with_saved_keys
+  when: saved_keys.stat.exists
+  changed_when: false
+
 - name: Inspect the existing node
   when: node_config.stat.exists
   block:
@@ -47,6 +59,14 @@
         key: quorate_members
       when: node_status.me is not none
       changed_when: false
+
+- name: Note whether the host has yet to be set up
+  ansible.builtin.group_by:
+    key: quorate_new
+  when: >-
+    (inventory_hostname in groups.quorate_nodes and inventory_hostname not in members) or
+    (inventory_hostname == baker_host and is_first_run | bool and not load_balancer.stat.exists)
+  changed_when: false
 
 - name: Note whether the node is voting-only
   ansible.builtin.group_by:

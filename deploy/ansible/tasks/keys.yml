@@ -5,12 +5,6 @@
   check_mode: false
   changed_when: false
 
-- name: Look for new keys that an interrupted run has left
-  ansible.builtin.stat:
-    path: /etc/quorate/new-keys/secret_keys
-    get_checksum: false
-  register: saved_keys
-
 # The list includes disabled keys, so this never runs again for a key that has been stopped.
 - name: Obtain the keys
   when: (cluster.stdout | from_json)['keys'] | length == 0 or saved_keys.stat.exists

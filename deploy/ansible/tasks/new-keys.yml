@@ -15,42 +15,25 @@
   vars:
     result: "{{ rotation }}"
 
-- name: Move the offline copy to the control node
-  vars:
-    # Each cluster has its own directory, so that no run overwrites the only copy of other keys.
-    copy_dir: "{{ inventory_dir }}/new-keys-{{ (cluster.stdout | from_json).cluster_id[:8] }}"
-  block:
-    - name: Create a private directory
-      ansible.builtin.file:
-        path: "{{ copy_dir }}"
-        state: directory
-        mode: "0700"
-      delegate_to: localhost
-      become: false
+- name: Save the offline copy on the control node
+  ansible.builtin.import_tasks: offline-copy.yml
 
-    - name: Fetch the encrypted keys
-      ansible.builtin.fetch:
-        src: /etc/quorate/new-keys/secret_keys
-        dest: "{{ copy_dir }}/secret_keys"
-        flat: true
-      no_log: true
+- name: Save the commands that register the keys
+  ansible.builtin.copy:
+    content: "{{ rotation.stdout }}\n"
+    dest: "{{ copy_dir }}/register.txt"
+    mode: "0644"
+  delegate_to: localhost
+  become: false
 
-    - name: Save the commands that register them
-      ansible.builtin.copy:
-        content: "{{ rotation.stdout }}\n"
-        dest: "{{ copy_dir }}/register.txt"
-        mode: "0644"
-      delegate_to: localhost
-      become: false
+- name: Delete the node's copy
+  ansible.builtin.file:
+    path: /etc/quorate/new-keys
+    state: absent
 
-    - name: Delete the node's copy
-      ansible.builtin.file:
-        path: /etc/quorate/new-keys
-        state: absent
-
-    - name: Explain the remaining steps
-      ansible.builtin.debug:
-        msg: >-
-          Once this playbook has finished, move {{ copy_dir }}/secret_keys offline, and run the
-          commands in register.txt with your manager key. Keep your current signer running until the
-          new keys are active.
+- name: Explain the remaining steps
+  ansible.builtin.debug:
+    msg: >-
+      Once this playbook has finished, move {{ fetched.dest }} offline, and run the
+      commands in register.txt with your manager key. Keep your current signer running until the
+      new keys are active.
