@@ -339,7 +339,7 @@ groups:
         annotations:
           summary: "Signing requests are failing: {{ $labels.reason }}"
           description: >-
-            Quorate could neither sign nor refuse them. Check the leader's log for the cause.
+            Quorate could neither sign nor refuse them. Check every node's log for the cause.
 
       - alert: QuorateNotAsked
         # Requires `octez_node` in node.toml. On Mainnet, 300 levels take half an hour.

@@ -3,6 +3,7 @@
 //! **Invariant:** this module never signs, makes signing decisions or stores watermarks. It starts
 //! the same processes and runs the same commands as an operator would on three machines.
 
+mod baker;
 pub mod cluster;
 pub mod config;
 pub mod deadline;
@@ -13,6 +14,7 @@ pub mod ports;
 pub mod process;
 mod token;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,10 +27,12 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use tezos::Curve;
 use tokio::time::sleep;
 
+use self::baker::Baker;
 use self::cluster::Cluster;
 use self::config::Plan;
+use self::deadline::Deadline;
 use crate::Result;
-use crate::ui::{Progress, Style, Text, output};
+use crate::ui::{Progress, Style, Text, output, prompt, screen};
 
 /// Which cluster to run, and whether to stop after the demo.
 pub(crate) struct DevOptions {
@@ -44,6 +48,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a killed node stays down, which gives the user time to observe the outage.
 const RESTART_DELAY: Duration = Duration::from_secs(10);
+
+const STILL_RUNNING: &str = "\nThe cluster is still running. Press Ctrl-C to stop it.";
 
 /// Runs `quorate dev` until Ctrl-C. Call this on the main thread, because the kernel kills the
 /// nodes when the thread that started them exits.
@@ -72,7 +78,7 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
     let _lock = lock(&dir).await?;
 
     let mut cluster = start(&plan(options, dir)?).await?;
-    demo::run(&mut cluster).await?;
+    let alarmed_node = demo::run(&mut cluster).await?;
 
     if options.demo {
         drop(cluster);
@@ -80,9 +86,19 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
         return Ok(());
     }
 
-    demo::print_next_steps(&cluster).await?;
-    output::line("\nThe cluster is still running. Press Ctrl-C to stop it.");
-    supervise(&mut cluster).await
+    demo::clear_alarm(&mut cluster, alarmed_node).await?;
+
+    // A script uses the cluster as a test fixture, and expects only its own requests.
+    if !prompt::has_terminal() || screen::new().is_piped() {
+        demo::print_next_steps(&cluster).await?;
+        output::line(STILL_RUNNING);
+        return supervise(&mut cluster).await;
+    }
+
+    let baker = Baker::new(&cluster).await?;
+    demo::print_experiments(&cluster).await?;
+    output::line(STILL_RUNNING);
+    tokio::try_join!(baker.run(), supervise(&mut cluster)).map(drop)
 }
 
 fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
@@ -126,22 +142,23 @@ async fn start(plan: &Plan) -> Result<Cluster> {
     })?;
     drop(progress);
 
-    for node in cluster.nodes() {
-        output::line(&format!(
-            "   node {}: {}, process {}",
-            node.id(),
-            node.signer_url(),
-            node.pid().unwrap_or_default()
-        ));
-    }
+    demo::print_nodes(&cluster);
     Ok(cluster)
 }
 
 /// Restarts nodes that exit, so that the user can experiment with killing them.
 async fn supervise(cluster: &mut Cluster) -> Result<()> {
+    let mut restarts = BTreeMap::new();
     loop {
         for id in 1..=3 {
             let node = cluster.node(id)?;
+            if restarts.get(&id).is_some_and(Deadline::has_expired) {
+                restarts.remove(&id);
+                node.start()?;
+                let pid = node.pid().unwrap_or_default();
+                output::line(&format!("Node {id} has restarted as process {pid}."));
+            }
+
             // `try_wait` returns each exit only once, so a node left stopped isn't reported again.
             let Some(status) = node.try_wait()? else {
                 continue;
@@ -160,10 +177,7 @@ async fn supervise(cluster: &mut Cluster) -> Result<()> {
 
             let notice = format!("It will restart in {} seconds.", RESTART_DELAY.as_secs());
             output::print(&exited.then(Style::Plain, notice));
-            let _progress =
-                Progress::countdown(&format!("Waiting to restart node {id}"), RESTART_DELAY);
-            sleep(RESTART_DELAY).await;
-            node.start()?;
+            restarts.insert(id, Deadline::after(RESTART_DELAY));
         }
         sleep(Duration::from_millis(200)).await;
     }

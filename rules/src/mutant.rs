@@ -4,7 +4,7 @@
 //! the `mutants` feature is enabled, which only the tests of `chaos` do. With the feature, each
 //! thread can activate one mutant at a time.
 //!
-//! In the code that `docs/dev/audit-guide.md` lists, every hook is a separate statement of the form
+//! In the code of each claim in `docs/dev/audit-guide.md`, every hook is a separate statement,
 //! `if mutant::active(..) { .. }`, without an `else`. Skip it, and you are reading the released code.
 
 #[cfg(all(feature = "mutants", not(debug_assertions)))]

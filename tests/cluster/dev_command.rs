@@ -5,10 +5,13 @@ use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::time::Duration;
 
 use cli::dev::ports::Ports;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use serde_json::Value;
 use test_kit::wait_for;
+use tezos::sanitize::shell_quote;
 
 use crate::support::stopped_node::softhsm;
 use crate::support::world::{PATIENCE, directory, quorate};
@@ -48,7 +51,11 @@ struct DevProcess {
 impl DevProcess {
     /// Starts the command and waits until it has started the nodes.
     fn start(dir: &Path) -> Self {
-        let mut process = dev(dir, &[]).stdout(Stdio::piped()).spawn().unwrap();
+        Self::spawn(&mut dev(dir, &[]))
+    }
+
+    fn spawn(command: &mut Command) -> Self {
+        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut running = Self {
             process,
@@ -68,6 +75,12 @@ impl DevProcess {
         let mut lines = self.lines.by_ref().map(Result::unwrap);
         let found = lines.find(|line| line.contains(part));
         found.unwrap_or_else(|| panic!("`quorate dev` exited before printing {part:?}"))
+    }
+
+    /// Returns the next command that is suggested after this text.
+    fn suggestion(&mut self, action: &str) -> String {
+        let line = self.wait_for_line(action);
+        line.split_once(": ").unwrap().1.to_owned()
     }
 
     /// Waits until every thread of every node has exited.
@@ -237,4 +250,105 @@ async fn nodes_end_with_a_killed_dev_and_the_next_run_works() {
 
     run_demo(dir.path(), &[]);
     running.wait_for_nodes_to_exit().await;
+}
+
+fn shell(line: &str) -> String {
+    let output = Command::new("sh").args(["-c", line]).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+async fn wait_until_healthy(status_command: &str) -> Value {
+    wait_for("a healthy status", PATIENCE, || async {
+        let status: Value = shell(&format!("{status_command} --json")).parse().unwrap();
+        if status["signing"]["outlook"] != "good" || status["may_fail"] != 1 {
+            return Err(status.to_string());
+        }
+        Ok(status)
+    })
+    .await
+    .unwrap()
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_script_gets_a_healthy_cluster_that_signs_nothing_by_itself() {
+    let dir = directory();
+    let mut running = DevProcess::start(dir.path());
+    let status = running.suggestion("Show the cluster's status");
+    wait_until_healthy(&status).await;
+
+    // A baker would have signed by now, on a chain of its own.
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    let export: Value = shell(&status.replace(" status ", " watermarks export "))
+        .parse()
+        .unwrap();
+    for key in export["keys"].as_array().unwrap() {
+        let watermarks = key["watermarks"].as_array().unwrap();
+        let levels = Vec::from_iter(watermarks.iter().map(|watermark| &watermark["level"]));
+        assert_eq!(levels, [1, 2], "{key}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
+    test_kit::need("curl");
+    let dir = directory();
+    let line = format!(
+        "stty cols 1000; exec {} dev --signer-port 0 --dir {}",
+        shell_quote(quorate()),
+        shell_quote(dir.path())
+    );
+    let mut terminal = test_kit::command("script");
+    terminal
+        .args(["-qefc", &line, "/dev/null"])
+        .env("TERM", "dumb")
+        .stdin(Stdio::piped());
+    let mut running = DevProcess::spawn(&mut terminal);
+
+    let status = running.suggestion("Or run");
+    let kill = running.suggestion("Kill the leader");
+    let drill = running.suggestion("Rehearse");
+    let curl = running.suggestion("Sign an attestation");
+    running.wait_for_line("is the leader");
+    let before = wait_until_healthy(&status).await;
+
+    shell(&kill);
+    let mut lines = running.lines.by_ref().map(Result::unwrap);
+    let outcome = lines.find(|line| line.contains("Signed level") || line.contains("Missed level"));
+    assert!(outcome.unwrap().contains("Signed"));
+    assert_ne!(
+        wait_until_healthy(&status).await["leader"],
+        before["leader"]
+    );
+
+    assert!(shell(&curl).contains("signature"));
+    assert!(shell(&format!("{drill} --yes")).contains("has passed"));
+    wait_until_healthy(&status).await;
+}
+
+#[test]
+fn without_apt_only_the_missing_packages_are_suggested() {
+    let path = directory();
+    std::os::unix::fs::symlink(
+        shell("command -v dirname").trim(),
+        path.path().join("dirname"),
+    )
+    .unwrap();
+
+    // On some systems, the directories that the script adds contain every program.
+    let script = include_str!("../../deploy/prerequisites.sh").replace(":/usr/sbin:/sbin", "");
+    let output = Command::new("/bin/sh")
+        .args(["-c", &script])
+        .env("PATH", path.path())
+        .output()
+        .unwrap();
+
+    let text = combined_output(&output);
+    assert!(
+        text.contains("dnf install gcc-c++ make pkgconf-pkg-config\n"),
+        "{text}"
+    );
+    assert!(text.contains("pacman -S gcc make pkgconf\n"), "{text}");
 }

@@ -11,7 +11,7 @@ pub(crate) fn rolling_upgrade_builds() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns the binary of a commit, spelled as in the Makefile's `RELEASES`.
+/// Returns the binary of a commit, spelled as in `RELEASES` in `deploy/build/release.mk`.
 pub(crate) fn release_build(commit: &str) -> PathBuf {
     let builds = set_by_make("QUORATE_EARLIER_BUILDS");
     let name = format!("quorate-{commit}");
@@ -20,7 +20,7 @@ pub(crate) fn release_build(commit: &str) -> PathBuf {
         .map(PathBuf::from)
         .find(|path| path.ends_with(&name))
     else {
-        panic!("{commit} is missing from RELEASES in the Makefile");
+        panic!("{commit} is missing from RELEASES in deploy/build/release.mk");
     };
 
     test_kit::require("the Git history", build.exists());

@@ -98,6 +98,10 @@ fn migrate_back(host: &BakerHost) {
     // The old signer must not start with stale watermarks.
     host.paste("mkdir -p $OLD; touch -d yesterday $OLD/attestation_high_watermarks");
     host.assert_fails(step("## 5. Start"), "lacks the export");
+    host.assert_fails(
+        &format!("(WALLET=/mistyped\n{})", step("## 5. Start")),
+        "/mistyped",
+    );
     host.paste("rm $OLD/attestation_high_watermarks; ! systemctl is-active $SIGNER $BAKER");
 
     for marker in ["## 3. Disable", "## 4. Export", "## 5. Start"] {

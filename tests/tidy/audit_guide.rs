@@ -43,7 +43,9 @@ fn the_code_of_each_claim_contains_its_mutants() {
 
 #[test]
 fn every_mutant_hook_in_the_listed_code_can_be_skipped() {
-    let code = listed_code(&guide());
+    let guide = guide();
+    let (_, claims) = guide.split_once("\n## 1. ").unwrap();
+    let code = listed_code(claims);
     let lines: Vec<_> = code.lines().collect();
     assert!(code.contains("mutant::active("));
 
@@ -72,5 +74,23 @@ fn every_mutant_hook_in_the_listed_code_can_be_skipped() {
                 && !has_alternative,
             "write this hook as a separate `if` statement without `else`: {line}"
         );
+    }
+}
+
+#[test]
+fn the_scope_covers_all_the_code_that_a_claim_names() {
+    let guide = guide();
+    let (_, rest) = guide.split_once("\n## Scope\n").unwrap();
+    let (scope, claims) = rest.split_once("\n## ").unwrap();
+    let is_in_column = |column: usize, name: &str| {
+        let module = format!("{}/", name.trim_end_matches(".rs"));
+        let cells = scope.lines().filter_map(|row| row.split('|').nth(column));
+        cells
+            .flat_map(|cell| between(cell, '`'))
+            .any(|listed| listed == name || module.starts_with(listed))
+    };
+
+    for name in between(claims, '`').filter(|name| name.contains("/src/")) {
+        assert!(is_in_column(1, name) && !is_in_column(2, name), "{name}");
     }
 }

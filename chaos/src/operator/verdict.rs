@@ -1,7 +1,7 @@
 //! Decides whether a double signature violates Quorate's guarantees.
 //!
-//! **Invariant:** every excuse is a limitation documented in `docs/reference/guarantees.md`. None
-//! depends on a seed or a step.
+//! **Invariant:** every excuse is a limitation that `docs/reference/guarantees.md` lists or links to.
+//! None depends on a seed or a step.
 
 use std::time::Duration;
 

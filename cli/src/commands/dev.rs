@@ -20,8 +20,8 @@ Examples:
 /// Try Quorate on a local three-node test cluster
 ///
 /// Starts three nodes with test keys, and demonstrates signing, double signing protection and
-/// failover. The cluster then keeps running until you press Ctrl-C. You don't need root, Octez or a
-/// network connection.
+/// failover. The cluster then keeps running until you press Ctrl-C, and in a terminal it keeps baking
+/// too. You don't need root, Octez or a network connection.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct DevArgs {

@@ -6,7 +6,7 @@ use node::admin::KeyReport;
 use node::exit::ExitError;
 use node::http_client;
 use status::Status;
-use tezos::PublicKey;
+use tezos::{ChainId, Level, PublicKey};
 
 use super::config::{self, Plan};
 use super::deadline::{STEP_TIMEOUT, wait_for};
@@ -115,6 +115,29 @@ impl Cluster {
     /// Returns all keys with their policies and high watermarks, as a node sees them.
     pub async fn key_reports(&self, id: u64) -> Result<Vec<KeyReport>> {
         Ok(self.get(id)?.admin()?.keys().await?.keys)
+    }
+
+    /// Returns the level above all watermarks on some chains, including those of previous runs.
+    pub(super) async fn next_level(&self, is_relevant: impl Fn(ChainId) -> bool) -> Result<Level> {
+        let reports = self.key_reports(self.leader().await?).await?;
+        let highest = reports
+            .iter()
+            .filter_map(|key| key.enrolled.as_ref())
+            .flat_map(|key| &key.watermarks)
+            .filter(|watermark| is_relevant(watermark.chain))
+            .map(|watermark| watermark.level)
+            .max();
+
+        let next = match highest {
+            Some(level) => level.next(),
+            None => Level::new(1),
+        };
+        next.ok_or_else(|| {
+            ExitError::failed(
+                "a test key has reached the highest possible level; create a new cluster with \
+                 `--dir`",
+            )
+        })
     }
 
     /// Waits until all running nodes agree on a leader, and returns its ID.

@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use client::ClientError;
 use node::exit::ExitError;
+use rustix::process::Signal;
 use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, Round, Signature};
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
-use super::deadline::wait_for;
+use super::deadline::{STEP_TIMEOUT, wait_for};
 use super::message::consensus;
+use super::process::NodeProcess;
+use super::{RESTART_DELAY, baker};
 use crate::Result;
 use crate::ui::{Progress, Style, Text, output};
 
@@ -24,9 +27,10 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 const PAYLOAD: u64 = 0;
 const CONFLICTING_PAYLOAD: u64 = 1;
 
-pub(super) async fn run(cluster: &mut Cluster) -> Result<()> {
+/// Returns the node that has received all the conflicting requests, and now reports them.
+pub(super) async fn run(cluster: &mut Cluster) -> Result<u64> {
     let leader = cluster.leader().await?;
-    let follower = if leader == 1 { 2 } else { 1 };
+    let follower = follower_of(leader);
     let level = next_level(cluster).await?;
     output::print(&Text::plain(
         "\nThis demo acts as your baker, using test keys on a made-up chain.",
@@ -34,16 +38,55 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<()> {
 
     let attestation = sign_on_leader(cluster, leader, level).await?;
     sign_through_follower(cluster, follower, level).await?;
-    try_to_double_sign(cluster, follower, &attestation).await?;
+    try_to_double_sign(cluster, leader, &attestation).await?;
 
     let attestations = kill_leader(cluster, leader, follower).await?;
-    restart_and_verify(cluster, leader, &attestations).await
+    restart_and_verify(cluster, leader, &attestations).await?;
+    Ok(leader)
+}
+
+/// Leaves a healthy cluster behind. A node keeps its refusals only in memory.
+pub(super) async fn clear_alarm(cluster: &mut Cluster, id: u64) -> Result<()> {
+    heading(&format!(
+        "6. Restart node {id} to clear its alarm about those attempts"
+    ));
+    let _progress = Progress::start(&format!("Waiting for node {id} to rejoin"));
+    let node = cluster.node(id)?;
+    node.signal(Signal::TERM)?;
+    node.wait_for_exit(STEP_TIMEOUT).await?;
+    node.start()?;
+    cluster.wait_until_ready().await?;
+
+    for node in cluster.running() {
+        wait_for("fault tolerance", STEP_TIMEOUT, || async {
+            let status = cluster
+                .status(node)
+                .await
+                .map_err(|error| error.to_string())?;
+            match status.fault_tolerance {
+                Some(1..) => Ok(()),
+                Some(0) | None => Err(status.signing.to_string()),
+            }
+        })
+        .await?;
+    }
+    print_nodes(cluster);
+    Ok(())
+}
+
+pub(super) fn print_nodes(cluster: &Cluster) {
+    for node in cluster.nodes() {
+        output::line(&format!(
+            "   node {}: {}, process {}",
+            node.id(),
+            node.signer_url(),
+            node.pid().unwrap_or_default()
+        ));
+    }
 }
 
 async fn sign_on_leader(cluster: &Cluster, leader: u64, level: Level) -> Result<Attestation> {
-    let Some(key) = cluster.keys().first() else {
-        return Err(ExitError::failed("the test cluster has no keys"));
-    };
+    let key = first_key(cluster)?;
 
     heading(&format!(
         "1. Ask the leader (node {leader}) to sign an attestation"
@@ -137,50 +180,94 @@ async fn restart_and_verify(
     cluster.node(old_leader)?.start()?;
     cluster.wait_until_ready().await?;
 
-    for node in cluster.nodes() {
-        for attestation in attestations {
-            attestation
-                .expect_same_signature(cluster, node.id())
-                .await?;
-            attestation
-                .expect_conflict_refused(cluster, node.id())
-                .await?;
+    for attestation in attestations {
+        attestation
+            .expect_conflict_refused(cluster, old_leader)
+            .await?;
+        for node in cluster.running() {
+            attestation.expect_same_signature(cluster, node).await?;
         }
     }
 
-    outcome("Refused", "by all three nodes.");
+    outcome("Refused", "for every key.");
     explain("Retrying the original requests is safe: all nodes return the same signatures.");
     Ok(())
 }
 
-/// Suggests things to try while the cluster is running.
+/// Suggests things to try on a cluster that has no baker.
 pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<()> {
-    let (Some(node), Some(key)) = (cluster.nodes().first(), cluster.keys().first()) else {
-        return Ok(());
-    };
+    let node = cluster.get(1)?;
 
+    heading("What you can do next, in another terminal:");
+    suggest("Sign an attestation", &curl_command(cluster, node).await?);
+    suggest("Show the cluster's status", &command_on(node, "status"));
+    suggest("Open the status page", &node.ops_url());
+    explain(
+        "The demo keeps baking only in a terminal, so the status will soon report a silent baker.",
+    );
+    print_further_reading();
+    Ok(())
+}
+
+/// Suggests things to try while the [baker] is running.
+pub(super) async fn print_experiments(cluster: &Cluster) -> Result<()> {
+    let leader = cluster.get(cluster.leader().await?)?;
+    // The page must stay up when the leader is killed.
+    let follower = cluster.get(follower_of(leader.id()))?;
+
+    heading(
+        "The demo now bakes a level every six seconds, on a second test chain. Try these in \
+         another terminal:",
+    );
+    suggest("1. Watch the status page", &follower.ops_url());
+    suggest("   Or run", &command_on(follower, "status"));
+    suggest(
+        "2. Kill the leader",
+        &format!("kill -9 {}", leader.pid().unwrap_or_default()),
+    );
+    explain(&format!(
+        "   To bring it back, just wait: the demo restarts it after {} seconds.",
+        RESTART_DELAY.as_secs()
+    ));
+    suggest("3. Rehearse a failure", &command_on(follower, "drill"));
+
+    output::line("");
+    suggest(
+        "Sign an attestation yourself",
+        &curl_command(cluster, follower).await?,
+    );
+    print_further_reading();
+    Ok(())
+}
+
+async fn curl_command(cluster: &Cluster, node: &NodeProcess) -> Result<String> {
+    let key = first_key(cluster)?;
     let attestation = message(key, Kind::Attestation, next_level(cluster).await?, PAYLOAD);
-    let sign = format!(
+    Ok(format!(
         "curl --noproxy 127.0.0.1 -H content-type:application/json -d '\"{}\"' {}/keys/{}",
         hex::encode(attestation),
         node.signer_url(),
         key.hash()
-    );
-    let status = format!(
-        "{} status --config {}",
+    ))
+}
+
+fn command_on(node: &NodeProcess, command: &str) -> String {
+    format!(
+        "{} {command} --config {}",
         shell_quote(&node.program),
         shell_quote(node.config())
-    );
+    )
+}
 
-    heading("What you can do next, in another terminal:");
-    suggest("Sign an attestation", &sign);
-    suggest("Show the cluster's status", &status);
-    suggest("Open the status page", &node.ops_url());
-    explain(
-        "Expect the status to report problems: the demo tried to double sign, and has no baker.",
-    );
-    print_further_reading();
-    Ok(())
+fn first_key(cluster: &Cluster) -> Result<&PublicKey> {
+    cluster
+        .keys()
+        .first()
+        .ok_or_else(|| ExitError::failed("the test cluster has no keys"))
+}
+
+const fn follower_of(leader: u64) -> u64 {
+    if leader == 1 { 2 } else { 1 }
 }
 
 /// Concludes a run that stops the cluster after the demo.
@@ -255,25 +342,8 @@ fn message(key: &PublicKey, kind: Kind, level: Level, payload: u64) -> Vec<u8> {
     consensus(key.curve(), kind, CHAIN, level_round, payload)
 }
 
-/// Returns the level above all watermarks, which include those of previous runs.
 async fn next_level(cluster: &Cluster) -> Result<Level> {
-    let reports = cluster.key_reports(cluster.leader().await?).await?;
-    let highest = reports
-        .iter()
-        .filter_map(|key| key.enrolled.as_ref())
-        .flat_map(|key| &key.watermarks)
-        .map(|watermark| watermark.level)
-        .max();
-
-    let next = match highest {
-        Some(level) => level.next(),
-        None => Level::new(1),
-    };
-    next.ok_or_else(|| {
-        ExitError::failed(
-            "a test key has reached the highest possible level; create a new cluster with `--dir`",
-        )
-    })
+    cluster.next_level(|chain| chain != baker::CHAIN).await
 }
 
 fn heading(text: &str) {

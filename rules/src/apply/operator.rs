@@ -283,7 +283,7 @@ fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal>
 fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(), Refusal> {
     // Removing a chain discards its first level. Preserve it as a watermark, so that adding the
     // chain again can't reopen the levels below. `Chains::Any` names no chains, so its first level
-    // survives only on those that have a watermark, as `docs/reference/guarantees.md` warns.
+    // survives only on those that have a watermark, as `docs/operate/signing-policies.md` warns.
     for chain in key.known_chains() {
         if chains.first_level(chain).is_none() {
             close_below_first_level(key, chain, at_s);

@@ -212,10 +212,12 @@ fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<
 /// Returns whether the key's delegate has switched to another key.
 fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
     let Some(delegate) = &key.delegate else {
-        // A companion key appears only in the delegate of its consensus key.
-        let mut delegates = registration::delegates(facts, key).peekable();
-        return key.policy.role == KeyRole::Companion
-            && delegates.peek().is_some()
+        // We never learn the delegate of a companion key, and forget that of a disabled key when
+        // all nodes restart. The enabled keys' delegates then show whether it is still needed.
+        let mut delegates = registration::delegates(facts, key)
+            .filter(|delegate| key.policy.role != KeyRole::Baker || delegate.address == key.hash)
+            .peekable();
+        return delegates.peek().is_some()
             && delegates.all(|delegate| !delegate.signs_with(key.hash));
     };
     if !delegate.signs_with(key.hash) {

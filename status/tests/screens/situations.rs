@@ -457,6 +457,13 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             delegate.keys[2].pending = None;
         }
     }),
+    ("retired key after all nodes have restarted", |facts| {
+        set_delegate_keys(facts, &[(0, None)]);
+        let mut retired = key(1);
+        retired.enabled = false;
+        retired.delegate = None;
+        facts.enrolled.insert(retired.hash, retired);
+    }),
     ("return to the manager key", |facts| {
         set_delegate_keys(facts, &[(0, None), (5000, Some(1378))])
     }),

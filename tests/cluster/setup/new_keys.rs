@@ -252,7 +252,7 @@ fn pending_keys_alert_until_a_check_finds_them_in_the_wallet() {
 #[ignore = "in test-rest"]
 fn disabling_or_erasing_a_pending_key_names_its_cycle() {
     let (site, [consensus, companion]) = last_day();
-    let warning = |key| format!("... activate {key} for your baker in cycle 559. ...");
+    let warning = |key| format!("... {key} for your baker in cycle 559. ...");
 
     site.run(1, &format!("key disable {consensus}"))
         .exits_with(0, &format!("{} continue: «yes» ...", warning(&consensus)));
@@ -262,10 +262,7 @@ fn disabling_or_erasing_a_pending_key_names_its_cycle() {
     site.run(1, &format!("key disable {companion} --yes"))
         .exits_with(0, &warning(&companion));
 
-    site.stub_rpc(
-        "$BAKER/consensus_key",
-        &json!({ "active": { "pkh": "$BAKER" } }),
-    );
+    register(&site, "consensus", &json!({ "pkh": "$BAKER" }));
     site.stop(1);
     site.run(1, "erase --yes")
         .exits_with(0, &warning(&companion));

@@ -9,7 +9,7 @@ use crate::baker::LevelResult;
 use crate::report::table;
 use crate::results::Origin;
 
-/// The Makefile finds the section by this heading.
+/// `chaos/faults.mk` finds the section by this heading.
 const HEADING: &str = "## Soak test";
 
 const LEVELS: &str = "\

@@ -77,10 +77,12 @@ pub(crate) async fn check_url(
         Some(connection) => (connection.frontend(), inventory.clients_for(connection)),
         None => (Frontend::at(&url), inventory.clients()),
     };
+    let mut enabled_keys = Vec::new();
     if let Some(connection) = connection
         && let Ok(roster) = nodes::best_roster(&connection.record).await
     {
         find_needed_keys(&mut clients, connection, &roster).await;
+        enabled_keys = roster.keys;
     } else {
         let lookups = clients
             .iter_mut()
@@ -124,7 +126,7 @@ pub(crate) async fn check_url(
     let readiness = Readiness {
         frontend: &frontend,
         clients: &clients,
-        cluster_keys: known_keys,
+        cluster_keys: &Vec::from_iter(&enabled_keys),
     };
     readiness.report(report).await;
     report.note("Not checked: whether the cluster has signed for your baker.");

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use node::facts::RosterKey;
 use reqwest::Method;
+use rules::state::KeyRole;
 use status::phrasing::join_with_and;
 use status::{Code, Severity};
 use tezos::PublicKeyHash;
@@ -110,7 +111,7 @@ impl Readiness<'_> {
         if !self.cluster_keys.is_empty() {
             keys.retain(|hash| {
                 self.cluster_key(*hash)
-                    .is_some_and(|key| key.attested_s.is_none())
+                    .is_some_and(|key| key.role != KeyRole::Baker && key.attested_s.is_none())
             });
         }
 

@@ -43,8 +43,14 @@ pub(crate) async fn apply(
         .iter()
         .filter(|declared| !declared.enabled)
         .map(|declared| declared.enrollment.public_key.hash())
+        .filter(|key| reports.enrolled(*key).is_some_and(|key| key.enabled))
         .collect();
-    pending::warn(config, node.status().await.ok().as_ref(), &disabled).await;
+    // Unless a person can act on this warning, it must not delay a stop.
+    let warn_if_pending =
+        async || pending::warn(config, node.status().await.ok().as_ref(), &disabled).await;
+    if prompt.is_attended() {
+        warn_if_pending().await;
+    }
 
     let clearance = Preflight::new(config, EntryPoint::KeyCommand, prompt)?
         .with_intent(Intent {
@@ -79,6 +85,10 @@ pub(crate) async fn apply(
                 &Text::new(Style::Success, "done").then(Style::Plain, format!(": {title}")),
             );
         }
+    }
+
+    if !prompt.is_attended() {
+        warn_if_pending().await;
     }
 
     let enabled: Vec<_> = wanted

@@ -15,7 +15,7 @@ use node::octez_node::OctezNode;
 use node::peers::probe::fetch_fingerprint;
 use rules::change::{Intent, Resume};
 use status::phrasing::{join_with_and, join_with_or};
-use status::{Phase, Status, manual};
+use status::{DelegateKey, Phase, Status, manual};
 use tezos::PublicKeyHash;
 
 use super::restore::{describe_age, explain_disabled_keys, restore};
@@ -176,10 +176,7 @@ pub(crate) async fn from_backups(
         .check_other_clusters(&[keys.clone(), baker.hashes()].concat())
         .await?;
 
-    // During a migration to new keys, the active ones must stay in the previous signer.
-    if phase.is_waiting() {
-        leave_other_keys_out(&mut baker, old);
-    }
+    leave_other_keys_out(&mut baker, old, phase);
     options
         .sources
         .store(machine, &mut baker, &backup_keys, options.prompt)
@@ -205,12 +202,13 @@ pub(crate) async fn from_backups(
     Ok(())
 }
 
-/// Keeps the recovery from asking for those of the baker's keys that the old cluster didn't have.
-fn leave_other_keys_out(baker: &mut Baker, old: &OldCluster) {
-    for key in baker
-        .keys
-        .extract_if(.., |key| !old.keys.contains_key(&key.hash))
-    {
+/// Keeps the recovery from asking for keys that belong in another signer. Of the baker's keys that
+/// the old cluster didn't have, those are the manager key and, during a migration, all others too.
+fn leave_other_keys_out(baker: &mut Baker, old: &OldCluster, phase: Phase) {
+    let belongs_elsewhere = |key: &mut DelegateKey| {
+        !old.keys.contains_key(&key.hash) && (phase.is_waiting() || key.hash == baker.address)
+    };
+    for key in baker.keys.extract_if(.., belongs_elsewhere) {
         let advice = if key.hash == baker.address {
             "It is your manager key, so leave it in your current signer."
         } else {

@@ -13,11 +13,10 @@ pub(in crate::cluster) fn create(
     times: &Times,
     snapshots: Snapshots,
 ) -> Result<Arc<Config>, ConfigError> {
-    let response_timeout = if mutant::active(Mutant::RaftImpatient) {
-        times.heartbeat
-    } else {
-        times.response_timeout()
-    };
+    let mut response_timeout = times.response_timeout();
+    if mutant::active(Mutant::RaftImpatient) {
+        response_timeout = times.heartbeat;
+    }
 
     let config = Config {
         cluster_name: "quorate".to_owned(),
