@@ -25,7 +25,7 @@ def main(words: list[str]) -> None:
         if (level := wallet.rpc("/monitor/heads/main")["level"]) != last:
             result = attest(wallet, names)
             with (CHAIN / "baked").open("a") as log:
-                log.write(f"{level} {result}\n")
+                print(level, *result.split(), file=log)
         last = level
         time.sleep(0.2)
 

@@ -177,11 +177,10 @@ recover_from_restored_snapshots() {
 	joiners=()
 
 	# The mock chain skips most of the hundred levels that a new cluster waits. They still count as lost.
-	on baker "echo $(($(last_baked) + 105)) >/chain/next; mv /chain/next /chain/level"
+	on baker "echo $(($(printed n1 'Signing starts at level [0-9]+' | tr -dc 0-9) - 5)) >/chain/next; mv /chain/next /chain/level"
 	follow baker vm-snapshots 'systemctl start'
 	follow baker recovery 'quorate connect ADDRESS' "s/ADDRESS/${host[n1]}/"
 	follow n1 recovery 'quorate cluster forget --all'
-	wait_for_level $(($(last_baked) + 10))
 }
 
 replace_baker_host() {
@@ -201,7 +200,9 @@ replace_baker_host() {
 	for baking_key in $(baking_keys); do follow n1 baker-host 'quorate key edit' "s/PUBLIC_KEY/$authorized_key/; s/KEY/$baking_key/"; done
 	for machine in "${nodes[@]}"; do follow "$machine" baker-host 'quorate setup --octez-node' "s/ADDRESS/${host[baker]}/"; done
 	follow baker baker-host 'quorate connect ADDRESS --base-dir WALLET' \
-		"s/ADDRESS/${host[n1]}/; s|WALLET|/var/tezos/.tezos-client|; s/KEY/$(registered consensus)/; s/COMPANION/$(registered companion)/"
+		"s/ADDRESS/${host[n1]}/; s|WALLET|/var/tezos/.tezos-client|; s/KEY/$(registered consensus)/; s/COMPANION/$(registered companion)/" && return
+	# It leaves this to the operator if the previous baker has attested in the last minute.
+	type_in baker "sudo $(printed baker 'systemctl restart .*')"
 }
 
 reinstall_packages() {
@@ -272,7 +273,7 @@ step activate 0
 step replace_stolen_node 0
 step rotate_stolen_keys 1
 step change_all_addresses 25
-step recover_from_restored_snapshots 130
+step recover_from_restored_snapshots 140
 step replace_baker_host 25
 step reinstall_packages 0
 step move_back 5 old

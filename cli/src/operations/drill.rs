@@ -85,9 +85,7 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
 
     output::print(&Text::new(Style::Success, format!("{name} has passed.")));
     output::print(&fault_tolerance(&after));
-    // Mere notes would push the verdict off the screen.
-    let mut problems = after.problems();
-    problems.retain(|problem| problem.severity <= Severity::Later);
+    let problems = after.problems();
     if !problems.is_empty() {
         output::paragraph(&format!("\n{}", numbered_list(&problems).trim_end()));
     }
