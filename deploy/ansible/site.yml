@@ -60,7 +60,9 @@
         msg: >-
           Move {{ fetched.dest }} offline. If its keys are registered, delete /etc/quorate/new-keys on
           this node. Otherwise, a run with quorate_create_cluster finishes the installation.
-      when: saved_keys.stat.exists and not (inventory_hostname == inviter and is_first_run | bool)
+      when:
+        - saved_keys.stat.exists
+        - not (inventory_hostname == inviter and is_first_run | bool and quorate_secret_key is not defined)
 
     - name: Enroll the first keys
       ansible.builtin.import_tasks: tasks/keys.yml
