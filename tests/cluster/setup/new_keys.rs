@@ -224,7 +224,9 @@ fn pending_keys_alert_until_a_check_finds_them_in_the_wallet() {
         ] {
             site.write(7, &format!(".tezos-client/{file}"), &content.to_string());
         }
-        site.script(7, "check 10.0.0.1:6732").unwrap()
+        // The exit code also depends on the wallets of other tests on this host.
+        let line = format!("{} check 10.0.0.1:6732 || true", shell_quote(quorate()));
+        site.sh(7, &line).unwrap()
     };
 
     check_with(&[]);

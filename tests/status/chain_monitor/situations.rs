@@ -461,7 +461,9 @@ async fn on_chain_problems_are_reported() {
         .await;
 
     chain.facts().keys = Some((unknown_key().hash(), Some(scenario.bakery.key.hash())));
-    scenario.wait_until_healthy().await;
+    scenario
+        .expect_problem(Code::BakerNotReady, Severity::Later)
+        .await;
     scenario
         .bakery
         .wait_for_text("becomes active in cycle 9")
