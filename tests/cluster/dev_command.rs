@@ -304,6 +304,7 @@ async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
     terminal
         .args(["-qefc", &line, "/dev/null"])
         .env("TERM", "dumb")
+        .env("NO_COLOR", "1")
         .stdin(Stdio::piped());
     let mut running = DevProcess::spawn(&mut terminal);
 
