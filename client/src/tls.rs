@@ -12,6 +12,10 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 /// Builds the TLS configuration, which reqwest requires even for plain HTTP. Without `trusted_pem`,
 /// no server is trusted.
 pub(crate) fn config(trusted_pem: Option<&[u8]>) -> Result<ClientConfig, String> {
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum algorithms; see deny.toml"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()

@@ -5,21 +5,20 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use reqwest::redirect::Policy;
-use rustls::{ClientConfig, RootCertStore};
+
+use crate::tls_provider::default_provider;
 
 /// Returns a builder for a plain HTTP client that ignores proxy settings.
 pub fn builder() -> reqwest::ClientBuilder {
-    let builder = https_builder();
     // By default, reqwest fails to build any client on a host without CA certificates.
-    let no_roots = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
-    builder.tls_backend_preconfigured(no_roots.with_no_client_auth())
+    https_builder().tls_certs_only([])
 }
 
 /// Like [`builder`], but the client trusts the system's certificate authorities.
 pub fn https_builder() -> reqwest::ClientBuilder {
     // reqwest needs a TLS provider even for plain HTTP. An error means that one is already
     // installed.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(default_provider().install_default());
     reqwest::Client::builder().no_proxy()
 }
 

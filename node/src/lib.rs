@@ -27,3 +27,4 @@ pub mod peers;
 pub mod request;
 pub mod run;
 pub mod sign;
+mod tls_provider;

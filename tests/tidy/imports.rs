@@ -21,7 +21,7 @@ const CLI_LAYERS: [&str; 12] = [
     "ui",
 ];
 
-const NODE_LAYERS: [&str; 21] = [
+const NODE_LAYERS: [&str; 22] = [
     "run",
     "admin",
     "ops",
@@ -43,6 +43,7 @@ const NODE_LAYERS: [&str; 21] = [
     "exit",
     "admission",
     "http_client",
+    "tls_provider",
 ];
 
 const PURE_DEPENDENCIES: [&str; 9] = [

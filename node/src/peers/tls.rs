@@ -12,7 +12,7 @@ use rules::NodeId;
 use rules::member::Fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
-use rustls::crypto::{ring::default_provider, verify_tls13_signature_with_raw_key};
+use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{
     CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -26,6 +26,7 @@ use rustls::{
 };
 
 use super::pins::{PinError, PinSet};
+use crate::tls_provider::default_provider;
 
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -113,7 +113,7 @@ async fn a_client_without_its_private_key_is_refused() {
     let port = start_port().await;
     let own_key = NodeKey::generate().unwrap();
     let private = rustls::pki_types::PrivatePkcs8KeyDer::from(own_key.pkcs8().to_vec());
-    let provider = rustls::crypto::ring::default_provider().key_provider;
+    let provider = crate::tls_provider::default_provider().key_provider;
     let private = provider.load_private_key(private.into()).unwrap();
     let stolen = CertifiedKey::new(vec![port.nodes[&2].spki().into()], private);
     let mut config = port.config_for(2);
