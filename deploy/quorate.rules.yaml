@@ -182,7 +182,10 @@ groups:
             old nodes and next steps.
 
       - alert: QuorateCertificateEnds
-        expr: quorate_https_certificate_seconds_left < 86400
+        # Only the nodes know whether a short-lived certificate is overdue for renewal.
+        expr: |
+          quorate_https_certificate_seconds_left < 86400
+          unless on (job) max by (job) (quorate_problem{code="certificate"}) == 0
         labels: { severity: page }
         annotations: &certificate
           summary: >-
@@ -240,7 +243,9 @@ groups:
             without it. Run `quorate status` for the reason, then replace the node.
 
       - alert: QuorateCertificateEnds
-        expr: quorate_https_certificate_seconds_left < 14 * 86400 and quorate_https_certificate_seconds_left >= 86400
+        expr: |
+          quorate_https_certificate_seconds_left < 14 * 86400 and quorate_https_certificate_seconds_left >= 86400
+          unless on (job) max by (job) (quorate_problem{code="certificate"}) == 0
         for: 5m
         labels: { severity: ticket }
         annotations: *certificate

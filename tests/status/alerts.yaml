@@ -137,6 +137,20 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateCertificateEnds",alertstate="firing",instance="n1",job="quorate",severity="ticket"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateCertificateEnds",alertstate="firing",instance="n2",job="quorate",severity="page"}', value: 1 }
 
+  - name: short-lived certificates alert only when the nodes report a problem
+    interval: 15s
+    input_series:
+      - { series: 'quorate_https_certificate_seconds_left{job="quorate",instance="n1"}', values: "400000-15x40" }
+      - { series: 'quorate_https_certificate_seconds_left{job="quorate",instance="n2"}', values: "80000-15x40" }
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="certificate"}', values: "0x30 1x10" }
+      - { series: 'quorate_problem{job="quorate",instance="n2",code="certificate"}', values: "0x30 1x10" }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 6m, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateCertificateEnds",alertstate="firing",instance="n2",job="quorate",severity="page"}', value: 1 }
+
   - name: a disk was restored, and another one is almost full
     interval: 15s
     input_series:

@@ -11,7 +11,6 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use prometheus_client::metrics::gauge::Gauge;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
@@ -29,10 +28,11 @@ use crate::config::TlsFiles;
 use crate::exit::{Exit, ExitError};
 use crate::input::{self, CONFIG_BYTES_MAX};
 use crate::metrics::Faults;
+use crate::tls_provider::default_provider;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long before a certificate expires to start warning the operator.
+/// How long before a certificate expires to start warning the operator, at most.
 const EXPIRY_WARNING_S: u64 = 14 * 24 * 60 * 60;
 
 /// The server certificate, which can be replaced while the node runs.
@@ -121,10 +121,14 @@ impl Certificate {
     /// warning if expiry is near.
     pub fn check_expiry(&self) -> (i64, Option<Fault>) {
         let now = UnixTime::now().as_secs();
-        let expiry = expires_at(&self.current.read());
+        let certificate = self.current.read();
+        let expiry = expires_at(&certificate);
         let seconds_left = expiry.checked_signed_diff(now).unwrap_or(i64::MAX);
         let valid_for_s = expiry.saturating_sub(now);
-        if valid_for_s >= EXPIRY_WARNING_S {
+
+        // Short-lived certificates are usually renewed with a third of their lifetime left.
+        let lifetime_s = expiry.saturating_sub(valid_from(&certificate));
+        if valid_for_s > EXPIRY_WARNING_S.min(lifetime_s / 4) {
             return (seconds_left, None);
         }
 
@@ -230,6 +234,16 @@ fn expires_at(certificate: &CertifiedKey) -> u64 {
     }
 }
 
+/// Returns the Unix time at which a certificate became valid.
+fn valid_from(certificate: &CertifiedKey) -> u64 {
+    match check_validity_period(certificate, UnixTime::since_unix_epoch(Duration::ZERO)) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
+            not_before, ..
+        })) => not_before.as_secs(),
+        Ok(()) | Err(_) => 0,
+    }
+}
+
 fn config_error(message: String) -> ExitError {
     ExitError::new(Exit::Config, message)
 }
@@ -279,4 +293,42 @@ fn key_pair_error(files: &TlsFiles, error: &dyn Display) -> ExitError {
         "the certificate {certificate} and the key {key} cannot be used: {error}; install a valid \
          certificate and its matching key"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_store::disk::write_atomically;
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn a_short_lived_certificate_warns_only_once_its_renewal_is_overdue() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = TlsFiles {
+            certificate: dir.path().join("certificate"),
+            key: dir.path().join("key"),
+        };
+        let key = KeyPair::generate().unwrap();
+        write_atomically(&files.key, &[key.serialize_pem().as_bytes()]).unwrap();
+        let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(UnixTime::now().as_secs());
+
+        for (age_hours, hours_left, should_warn) in [
+            (75 * 24, 15 * 24, false),
+            (77 * 24, 13 * 24, true),
+            (4 * 24, 2 * 24, false),
+            (5 * 24, 24, true),
+            (16, 8, false),
+            (24, 0, true),
+        ] {
+            let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+            params.not_before = now - Duration::from_hours(age_hours);
+            params.not_after = now + Duration::from_hours(hours_left);
+            let pem = params.self_signed(&key).unwrap().pem();
+            write_atomically(&files.certificate, &[pem.as_bytes()]).unwrap();
+
+            let (_, fault) = Certificate::open(&files).unwrap().check_expiry();
+            assert_eq!(fault.is_some(), should_warn, "{hours_left} hours left");
+        }
+    }
 }
