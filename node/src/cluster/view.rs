@@ -39,6 +39,9 @@ pub struct View {
     /// The last leader known to Raft, which may since have failed or lost its quorum. See
     /// [`followed_leader`](Self::followed_leader).
     pub leader: Option<NodeId>,
+    /// Whether that leader is only known from the vote on disk, and has sent no heartbeat since this
+    /// node started.
+    pub is_leader_unconfirmed: bool,
     /// The term of this node's vote.
     pub term: u64,
     /// Whether this node leads, as far as it knows.
@@ -198,13 +201,20 @@ impl View {
     #[must_use]
     pub fn followed_leader(&self, times: &Times) -> Option<NodeId> {
         let leader = self.leader?;
-        let is_followed = if self.own_id == Some(leader) {
-            self.has_recent_quorum_ack(times)
-        } else {
-            let peer = self.peers.get(&leader)?;
-            let has_quorum = self.voters_reaching(leader).len() >= self.quorum_size();
-            peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_quorum
-        };
+        let own_id = self.own_id?;
+        if leader == own_id {
+            return self.has_recent_quorum_ack(times).then_some(leader);
+        }
+
+        // A leader that has restarted sends hellos, but no longer leads.
+        if self.is_leader_unconfirmed && self.reaches(leader, own_id) {
+            return None;
+        }
+
+        let peer = self.peers.get(&leader)?;
+        let has_quorum = self.voters_reaching(leader).len() >= self.quorum_size();
+        let is_followed =
+            peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_quorum;
         is_followed.then_some(leader)
     }
 

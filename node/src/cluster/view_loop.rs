@@ -44,7 +44,7 @@ pub(super) async fn run(
     let mut tick = context.ticker.interval(context.times.heartbeat);
 
     loop {
-        let seen = without_contact_time(&server_metrics);
+        let seen = RaftSummary::read(&server_metrics);
         pins.replace(raft_node.pins());
 
         let mut view = current_view(&context, &raft_node);
@@ -52,7 +52,8 @@ pub(super) async fn run(
 
         // Openraft updates the server metrics, which wake this loop, just before the full metrics
         // that the view is built from. If we ran in between, look again shortly.
-        let is_stale = view.leader != server_metrics.borrow_watched().current_leader;
+        let is_stale = view.leader != server_metrics.borrow_watched().current_leader
+            || (view.is_leader_unconfirmed && seen.has_heard_from_leader);
         progress.update(&mut view, &raft_node.log, &context.times);
         context.view.send_replace(view);
 
@@ -93,23 +94,34 @@ pub(super) async fn run(
     }
 }
 
-/// Waits until the vote, role, leader or membership differs from `seen`. Fails if Raft has exited.
+/// Waits until Raft's state differs from `seen`. Fails if Raft has exited.
 async fn wait_for_change(
     receiver: &mut ServerMetricsReceiver,
-    seen: &RaftServerMetrics<Types>,
+    seen: &RaftSummary,
 ) -> Result<(), RecvError> {
-    while without_contact_time(receiver) == *seen {
+    while RaftSummary::read(receiver) == *seen {
         receiver.changed().await?;
     }
     Ok(())
 }
 
-/// Omits the one field that changes with every message from the leader, which is too often to
-/// rebuild the view.
-fn without_contact_time(receiver: &ServerMetricsReceiver) -> RaftServerMetrics<Types> {
-    let mut metrics = receiver.borrow_watched().clone();
-    metrics.last_leader_contact = None;
-    metrics
+/// Raft's vote, role, leader and membership. It omits the time of the leader's last message, which
+/// changes too often to rebuild the view.
+#[derive(PartialEq)]
+struct RaftSummary {
+    metrics: RaftServerMetrics<Types>,
+    has_heard_from_leader: bool,
+}
+
+impl RaftSummary {
+    fn read(receiver: &ServerMetricsReceiver) -> Self {
+        let mut metrics = receiver.borrow_watched().clone();
+        let has_heard_from_leader = metrics.last_leader_contact.take().is_some();
+        Self {
+            metrics,
+            has_heard_from_leader,
+        }
+    }
 }
 
 /// Builds a view from Raft's metrics and the peer table. The delays and stuck nodes are left for
@@ -143,10 +155,14 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         .flatten()
         .filter_map(|(id, sent_at)| Some((*id, ago(sent_at.as_ref()?.elapsed())?)));
 
+    let is_follower = metrics
+        .current_leader
+        .is_some_and(|leader| leader != own_id);
     View {
         own_id: Some(own_id),
         cluster_id: Some(raft_node.binding.cluster_id),
         leader: metrics.current_leader,
+        is_leader_unconfirmed: is_follower && metrics.last_leader_contact.is_none(),
         term: metrics.current_term,
         is_leader: metrics.current_leader == Some(own_id),
         quorum_ack_at: metrics.last_quorum_acked.and_then(|at| ago(at.elapsed())),

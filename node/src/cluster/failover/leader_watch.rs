@@ -83,7 +83,9 @@ pub(in crate::cluster) async fn log_leader_changes(monitor: Arc<LeaderMonitor>) 
     let mut previous_term = 0;
 
     while let Ok(view) = views
-        .wait_for(|view| view.leader.is_some() && view.term > previous_term)
+        .wait_for(|view| {
+            view.leader.is_some() && !view.is_leader_unconfirmed && view.term > previous_term
+        })
         .await
     {
         let was_transfer = monitor.election.lock().is_some_and(|election| {

@@ -69,6 +69,26 @@ async fn a_killed_node_follows_again_within_a_heartbeat() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_joint_restart_there_is_no_fault_tolerance_until_an_election() {
+    let world = Arc::new(World::default());
+    let (mut nodes, ids @ [_, follower, _]) = settled_cluster(&world).await;
+    let old_term = nodes[&follower].cluster.view().borrow().term;
+
+    for node in nodes.values() {
+        node.disk.crash();
+        node.process.kill();
+    }
+    sleep(DOWNTIME).await;
+    for id in ids {
+        let node = Node::start(id, nodes[&id].disk.clone(), &world).await;
+        nodes.insert(id, node);
+    }
+
+    let view = nodes[&follower].sees(is_fault_tolerant).await;
+    assert!(view.term > old_term, "the old leader still counts");
+}
+
+#[tokio::test(start_paused = true)]
 async fn trust_after_a_restart_is_delayed_unless_the_port_was_seen_closed_r11() {
     let world = Arc::new(World::default());
     let (mut nodes, [_, id, _]) = settled_cluster(&world).await;

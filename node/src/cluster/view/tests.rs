@@ -96,6 +96,13 @@ fn a_leader_without_a_quorum_is_not_reported() {
     view.peers = [(NodeId(2), peer(&[3, 4, 5]))].into();
     assert_eq!(view.followed_leader(&times), None);
 
+    // A restarted node can expect a heartbeat only from a leader that reaches it.
+    view.is_leader_unconfirmed = true;
+    for (unreachable, expected) in [(5, None), (1, Some(NodeId(2)))] {
+        view.peers = [(NodeId(2), peer(&[unreachable]))].into();
+        assert_eq!(view.followed_leader(&times), expected);
+    }
+
     // An isolated leader still names itself, so it needs a recent acknowledgment.
     view.leader = Some(NodeId(1));
     assert_eq!(view.followed_leader(&times), None);
