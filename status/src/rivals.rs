@@ -15,6 +15,12 @@ use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round, Signature};
 
 use crate::{Code, Problem, Severity};
 
+/// The advice for two clusters that have the same key, without a final period.
+pub(crate) const KEEP_ONE_CLUSTER: &str = "\
+    To keep that cluster, run `quorate invite` there, and `quorate connect` with its address on the \
+    baker host. If you have replaced it in a recovery, or prefer this cluster, switch that one off \
+    permanently";
+
 /// An attestation or preattestation from another signer. Anyone can verify it with the public key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OtherSignerProof {
@@ -134,15 +140,16 @@ impl Rival {
                 "Run `quorate check` there. If you are recovering that cluster here, that node \
                  must not run, so switch it off and finish the recovery"
             }
-            Verdict::Elsewhere => "To add this machine to that cluster, run `quorate invite` there",
+            Verdict::Elsewhere => {
+                "On the baker host, run `quorate connect` with that address. To add this machine \
+                 to that cluster, run `quorate invite` there. But if you have replaced that cluster \
+                 in a recovery, do neither: shut down all of its nodes, and check again"
+            }
             Verdict::Warn | Verdict::Page => {
                 "You can be slashed if both sign. If that node is yours, switch it off. \
                  Otherwise, block it in your firewall"
             }
-            Verdict::GiveWay | Verdict::Disable => {
-                "To keep that cluster, run `quorate invite` there. To keep this one, switch \
-                 that one off permanently"
-            }
+            Verdict::GiveWay | Verdict::Disable => KEEP_ONE_CLUSTER,
             Verdict::Wait => {
                 "Nothing is signed here until you switch it off, even if it is a voting-only \
                  node or its device is unplugged"

@@ -4,6 +4,7 @@
 //! found in the mempool or `shown_by` a competing cluster's node.
 
 use crate::phrasing::{capitalize, duration};
+use crate::rivals::KEEP_ONE_CLUSTER;
 use crate::{Code, Facts, KeyFacts, OtherSignerProof, Problem, Rival, Severity, Verdict};
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
@@ -67,11 +68,8 @@ fn proof_problem(facts: &Facts, key: &KeyFacts, proof: &OtherSignerProof, age_s:
             "the cluster at {} signed level {level} with it",
             address.without_default_port()
         );
-        return disabled_because(reason).with_command(
-            "To keep that cluster, run `quorate invite` there. To keep this one, switch that \
-             one off permanently, then run",
-            enable,
-        );
+        return disabled_because(reason)
+            .with_command(format!("{KEEP_ONE_CLUSTER}, then run"), enable);
     }
 
     let reason = format!(

@@ -110,7 +110,9 @@ fn node_restored_to_its_single_node_state_disables_its_key_r12() {
         "{report}"
     );
     assert!(
-        report.contains("invite` there") && !report.contains("key enable"),
+        report.contains("invite` there")
+            && report.contains("quorate connect")
+            && !report.contains("key enable"),
         "{report}"
     );
     site.wait_for_keys_check_to_fail(1);
