@@ -14,6 +14,16 @@ pub(super) const IF_KEYS_ARE_NEW: &str = "If this cluster's keys are new, keep y
 
 /// Returns the phase of a delegate's migration to the enabled keys.
 pub(super) fn phase(facts: &Facts, delegate: &Delegate) -> Phase {
+    // This runs for every delegate, so avoid visiting all keys if its own ones decide.
+    let mut listed = delegate.keys.clone();
+    listed.retain(|registered| {
+        let key = facts.enrolled.get(&registered.hash);
+        key.is_some_and(|key| key.enabled && key.to_own_key().is_some())
+    });
+    if let Some(phase) = Phase::of_listed(&listed) {
+        return phase;
+    }
+
     let ours = Vec::from_iter(facts.enabled_keys().filter_map(KeyFacts::to_own_key));
     Phase::of(&ours, delegate.address, &delegate.keys)
 }
