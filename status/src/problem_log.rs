@@ -4,11 +4,13 @@
 //! log nor hide another one. A change that exceeds the budget waits for it, and is logged late if it
 //! still holds.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use rules::NodeId;
 use tezos::PublicKeyHash;
 
+use crate::diagnose::diagnose;
 use crate::{Code, Problem, Severity, Status, Topic};
 
 const LINES_MAX: usize = 12;
@@ -47,14 +49,17 @@ impl ProblemLog {
             times.retain(|at_ms| now_ms.saturating_sub(*at_ms) < window_ms);
         }
 
-        let current = by_identity(status);
+        let current = by_identity(status.problems());
+        // The status lists only a few problems of each kind.
+        let unabridged = LazyCell::new(|| by_identity(diagnose(&status.facts)));
         let mut changes = Vec::new();
 
         // A node that can't judge the cluster omits most problems, although they may not be over.
         let is_stopping = status.local_node().is_none_or(|own| own.draining);
         if status.has_leader() && !status.is_stale() && !is_stopping {
             for (identity, problem) in self.logged.clone() {
-                if !current.contains_key(&identity) && self.take_line(&problem, now_ms) {
+                let remains = current.contains_key(&identity) || unabridged.contains_key(&identity);
+                if !remains && self.take_line(&problem, now_ms) {
                     self.logged.remove(&identity);
                     changes.push(ProblemChange::Cleared(problem));
                 }
@@ -92,9 +97,9 @@ impl ProblemLog {
 }
 
 /// Keeps the most serious of the problems that can't be told apart.
-fn by_identity(status: &Status) -> BTreeMap<Identity, Problem> {
+fn by_identity(sorted: Vec<Problem>) -> BTreeMap<Identity, Problem> {
     let mut problems = BTreeMap::new();
-    for problem in status.problems() {
+    for problem in sorted {
         let identity = Identity {
             code: problem.code,
             aspect: problem.aspect,

@@ -71,3 +71,22 @@ fn a_problem_of_1000_keys_takes_a_few_lines_r56() {
     }
     assert_eq!(lines([large]), ["+missed"; 4]);
 }
+
+#[test]
+fn a_problem_that_drops_off_a_long_list_has_not_cleared_r56() {
+    let mut keys = Vec::from_iter((1..=5).map(key));
+    keys.sort_by_key(|key| key.hash);
+    let missing_from = |first: usize| {
+        let mut facts = healthy(3);
+        for mut key in keys.iter().skip(first).cloned() {
+            key.miss_streak = 20;
+            facts.enrolled.insert(key.hash, key);
+        }
+        facts
+    };
+
+    let mut expected = vec!["+missed"; 5];
+    assert_eq!(lines([1, 0].map(missing_from)), expected);
+    expected.push("-missed");
+    assert_eq!(lines([1, 0, 1].map(missing_from)), expected);
+}
