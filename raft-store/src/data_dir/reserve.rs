@@ -4,6 +4,7 @@
 //! keeps a reserve file and deletes it when space runs out. This lets the node continue as a
 //! follower while the operator frees up space.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::{fs, io, path::Path, sync::Once};
 
 use rules::health::DiskHealth;
@@ -11,6 +12,8 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// The size of the reserve, which is enough for RocksDB's next few files.
 const RESERVE_BYTES: u64 = 64 << 20;
+/// `stat` counts blocks of 512 bytes on every file system.
+const RESERVE_BLOCKS: u64 = RESERVE_BYTES / 512;
 
 /// Without a reserve, a disk with less free space than this counts as full. The threshold is high
 /// enough that releasing the reserve doesn't make the disk look usable again.
@@ -39,9 +42,12 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
 /// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than
 /// `FULL_BELOW_BYTES`, and is created only if at least `FULL_BELOW_BYTES` remain afterward.
 fn update_for(path: &Path, free: u64) -> DiskHealth {
-    // A crash or a power cut soon after its creation can leave the file empty.
-    let has_reserve = fs::metadata(path).is_ok_and(|file| file.len() > 0);
-    if !has_reserve && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
+    let reserve = fs::metadata(path).ok();
+    let has_reserve = reserve.as_ref().is_some_and(|file| file.len() > 0);
+
+    // A power cut soon after its creation can leave the file empty or sparse, and so can a copy.
+    let is_allocated = reserve.is_some_and(|file| file.blocks() >= RESERVE_BLOCKS);
+    if !is_allocated && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
         create(path);
     }
 
@@ -87,8 +93,6 @@ fn release(path: &Path, free: u64) {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt as _;
-
     use super::*;
 
     #[test]
@@ -103,6 +107,24 @@ mod tests {
 
         let length = |path: &Path| fs::metadata(path).unwrap().len();
         assert_eq!(length(&emptied), length(&new));
+    }
+
+    #[test]
+    fn a_sparse_reserve_is_allocated_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let new = dir.path().join("new");
+        let sparse = dir.path().join("sparse");
+        fs::File::create(&sparse)
+            .unwrap()
+            .set_len(RESERVE_BYTES)
+            .unwrap();
+
+        update_for(&new, ALMOST_FULL_BELOW_BYTES);
+        update_for(&sparse, ALMOST_FULL_BELOW_BYTES);
+
+        // Not every file system can preallocate.
+        let is_allocated = |path: &Path| fs::metadata(path).unwrap().blocks() >= RESERVE_BLOCKS;
+        assert_eq!(is_allocated(&sparse), is_allocated(&new));
     }
 
     #[test]
