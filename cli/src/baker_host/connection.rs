@@ -207,7 +207,13 @@ impl Connection {
 
     /// Catches up with an operator who has restricted a file after we copied it.
     fn restrict_copies(&self) -> Result<()> {
-        for extension in ["cfg", "cfg.old", "cfg.old-settings", "cfg.draft"] {
+        for extension in [
+            "cfg",
+            "cfg.old",
+            "cfg.old-settings",
+            "cfg.draft",
+            "cfg.failed",
+        ] {
             let path = self.slot.haproxy_file(extension);
             let Ok(Some(text)) = read(&path) else {
                 continue;

@@ -16,7 +16,7 @@ use node::keys::device::listeners::Listener;
 use raft_store::disk;
 
 use super::haproxy_config::HaproxyConfig;
-use super::slot::{ConnectionSlot, read, write};
+use super::slot::{ConnectionSlot, read, write, write_like};
 use crate::Result;
 use crate::local::process::Process;
 
@@ -42,9 +42,19 @@ pub(crate) fn record(slot: &ConnectionSlot, attempt: impl FnOnce() -> Result<()>
         version
             .and_then(|version| File::open(&marker)?.set_modified(version))
             .map_err(ExitError::io)?;
+        keep_failed_config(slot)?;
         return Err(error);
     }
     disk::remove(&marker).map_err(ExitError::io)
+}
+
+/// Keeps a copy for the operator to investigate, because the previous settings may be restored.
+fn keep_failed_config(slot: &ConnectionSlot) -> Result<()> {
+    let config = slot.haproxy_file("cfg");
+    let Some(text) = read(&config)? else {
+        return Ok(());
+    };
+    write_like(&slot.haproxy_file("cfg.failed"), &text, &config, None)
 }
 
 fn modified_at(path: &Path) -> io::Result<SystemTime> {
@@ -97,9 +107,11 @@ pub(super) fn check_ports(master: Process, config: &HaproxyConfig) -> Result<()>
     Ok(())
 }
 
-/// Calls `request_reload`, and waits until a running `master` has a new worker.
+/// Calls `request_reload`, and waits until a running `master` has a new worker. If it doesn't,
+/// the error ends with `advice`.
 pub(super) fn confirm(
     master: Option<Process>,
+    advice: &str,
     request_reload: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let old_workers = master.map(workers).unwrap_or_default();
@@ -116,9 +128,9 @@ pub(super) fn confirm(
         sleep(POLL_INTERVAL);
     }
     if workers(master).is_subset(&old_workers) {
-        return Err(ExitError::failed(
-            "HAProxy failed to reload, and is still using its previous configuration; see its log",
-        ));
+        return Err(ExitError::failed(format!(
+            "HAProxy failed to reload, and is still using its previous configuration; {advice}"
+        )));
     }
     Ok(())
 }

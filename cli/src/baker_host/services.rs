@@ -27,21 +27,49 @@ pub(crate) fn uses_systemd(machine: &Machine) -> bool {
 }
 
 pub(super) fn validate(config: &Path) -> Result<()> {
-    run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config))
-        .map(drop)
-        .map_err(|error| {
-            ExitError::failed(format!(
-                "HAProxy cannot start or reload with {}:\n{error}",
-                config.display()
-            ))
-        })
+    const OTHERS_READ: u32 = 0o004;
+
+    let Err(error) = run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config)) else {
+        return Ok(());
+    };
+
+    // HAProxy quotes a mistyped word, which could be a password.
+    let is_private = config
+        .metadata()
+        .is_ok_and(|file| file.mode() & OTHERS_READ == 0);
+    let details = if is_private {
+        format!(
+            "Its message could quote that private file. To see it, run `{HAPROXY} -c -f {}`.",
+            shell_quote(config)
+        )
+    } else {
+        error.to_string()
+    };
+    Err(ExitError::failed(format!(
+        "HAProxy cannot start or reload with {}:\n{details}",
+        config.display()
+    )))
+}
+
+/// Explains how to find out why HAProxy has failed to load a valid file.
+pub(crate) fn how_to_diagnose(machine: &Machine, slot: &ConnectionSlot) -> String {
+    if uses_systemd(machine) {
+        return format!("to see why, run `journalctl -u {}`", slot.unit_name());
+    }
+
+    // The daemon has no log. With `-dR`, a second instance can't take a share of its connections.
+    format!(
+        "to see why, run `{HAPROXY} -dR -f {}`, and ignore that its own ports are in use",
+        shell_quote(slot.haproxy_file("cfg.failed"))
+    )
 }
 
 /// Starts a load balancer, or reloads it if it is running.
 pub(crate) fn start_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
     reload::record(slot, || {
         check_can_reload(machine, slot)?;
-        reload::confirm(haproxy_master(machine, slot), || {
+        let advice = how_to_diagnose(machine, slot);
+        reload::confirm(haproxy_master(machine, slot), &advice, || {
             start_or_reload(machine, slot)
         })
     })
@@ -60,8 +88,9 @@ fn start_or_reload(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
 /// restarted, and one that the operator has stopped stays stopped.
 pub(crate) fn reload_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result<()> {
     let master = haproxy_master(machine, slot);
+    let advice = how_to_diagnose(machine, slot);
     if !uses_systemd(machine) {
-        return reload::confirm(master, || start_daemon(slot));
+        return reload::confirm(master, &advice, || start_daemon(slot));
     }
 
     // It will read the file when it starts. Until then, nothing disproves an earlier failure.
@@ -69,7 +98,9 @@ pub(crate) fn reload_haproxy(machine: &Machine, slot: &ConnectionSlot) -> Result
     if master.is_none() && matches!(Unit::system(&unit).is_active(), Ok(false)) {
         return reload::last_outcome(slot);
     }
-    reload::confirm(master, || systemctl(&format!("reload {unit}")).map(drop))
+    reload::confirm(master, &advice, || {
+        systemctl(&format!("reload {unit}")).map(drop)
+    })
 }
 
 /// Checks that a reload would succeed, as far as that is possible without trying it.

@@ -37,6 +37,23 @@ fn config_of_0_8() -> String {
         .replace("127.0.0.1:6732", "10.0.0.10:6732")
 }
 
+fn load_config_of_0_8(site: &Site) {
+    // The comment makes `connect` load the old settings instead of replacing them.
+    site.write(5, "haproxy.cfg", &format!("{}# Mine\n", config_of_0_8()));
+    site.script(5, CONNECT).unwrap();
+    site.write(5, "haproxy.cfg", &config_of_0_8());
+}
+
+fn keep_signing_during(site: &Site, change: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        let changing = scope.spawn(change);
+        // This retries server errors, but not a refused or dropped connection.
+        while !changing.is_finished() {
+            assert!(site.signs(10, LEVEL));
+        }
+    });
+}
+
 #[test]
 #[ignore = "needs HAProxy"]
 fn the_follower_updates_an_unedited_file_without_dropping_a_request() {
@@ -45,23 +62,14 @@ fn the_follower_updates_an_unedited_file_without_dropping_a_request() {
     let current = read(&site, "haproxy.cfg");
     assert!(site.signs(10, LEVEL));
 
-    // The comment makes `connect` load the old settings instead of replacing them.
-    site.write(5, "haproxy.cfg", &format!("{}# Mine\n", config_of_0_8()));
-    site.script(5, CONNECT).unwrap();
-    site.write(5, "haproxy.cfg", &config_of_0_8());
+    load_config_of_0_8(&site);
     site.wait_for_problem(5, "check", "balancer_update_pending", "haproxy.cfg");
     let list_workers = || site.sh(5, "pgrep --parent $(cat haproxy.pid)").unwrap();
     let old_workers = list_workers();
 
-    thread::scope(|scope| {
-        let updating = scope.spawn(|| {
-            site.script(5, FOLLOW).unwrap();
-            wait_until(&site, "grep 'following n1' follow.log");
-        });
-        // This retries server errors, but not a refused or dropped connection.
-        while !updating.is_finished() {
-            assert!(site.signs(10, LEVEL));
-        }
+    keep_signing_during(&site, || {
+        site.script(5, FOLLOW).unwrap();
+        wait_until(&site, "grep 'following n1' follow.log");
     });
 
     assert_eq!(read(&site, "haproxy.cfg"), current);
@@ -73,7 +81,67 @@ fn the_follower_updates_an_unedited_file_without_dropping_a_request() {
 }
 
 #[test]
-#[ignore = "needs HAProxy"]
+#[ignore = "in test-rest; needs HAProxy"]
+fn the_follower_undoes_an_update_that_fails_to_load() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    load_config_of_0_8(&site);
+
+    // A stopped master process loads nothing.
+    site.sh(5, "kill -STOP $(cat haproxy.pid)").unwrap();
+    site.script(5, FOLLOW).unwrap();
+    wait_until(
+        &site,
+        "grep 'failed to reload' follow.log && ! grep has_nearby_standby haproxy.cfg",
+    );
+    site.sh(5, "kill -CONT $(cat haproxy.pid)").unwrap();
+
+    wait_until(&site, "grep 'following n1' follow.log");
+    assert_eq!(read(&site, "haproxy.cfg"), site.expand(&config_of_0_8()));
+    assert!(site.signs(10, LEVEL));
+}
+
+#[test]
+#[ignore = "in test-rest; needs HAProxy"]
+fn an_error_quotes_the_additions_only_if_everyone_can_read_them() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    site.write(5, "haproxy.local.cfg", "listen stats\n    admin:hunter2\n");
+
+    for (mode, is_quoted) in [(644, true), (640, false)] {
+        site.sh(5, &format!("chmod {mode} haproxy.local.cfg"))
+            .unwrap();
+        let error = site.script(5, CONNECT).unwrap_err();
+        assert!(error.contains("haproxy.local.cfg"), "{error}");
+        assert_eq!(error.contains("hunter2"), is_quoted, "{error}");
+    }
+}
+
+#[test]
+#[ignore = "in test-rest; needs HAProxy"]
+fn the_suggested_command_explains_a_failed_reload_after_it_was_undone() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    site.write(
+        5,
+        "haproxy.local.cfg",
+        "global\n    stats socket /missing/admin.sock",
+    );
+    site.sh(5, "chmod 600 haproxy.local.cfg").unwrap();
+
+    let error = site.script(5, CONNECT).unwrap_err();
+    let command = error.split('`').nth(1).expect(&error);
+    let cause = site.sh(5, command).unwrap_err();
+    assert!(cause.contains("/missing/admin.sock"), "{cause}");
+    assert_eq!(
+        site.sh(5, "stat -c %a haproxy.cfg.failed").unwrap(),
+        "600\n"
+    );
+    assert!(site.signs(10, LEVEL));
+}
+
+#[test]
+#[ignore = "in test-rest; needs HAProxy"]
 fn fast_failover_is_on_only_while_two_nodes_respond_quickly() {
     const IS_ON: &str = "grep 'acl has_nearby_standby nbsrv' haproxy.cfg";
     const IS_OFF: &str = "grep 'acl has_nearby_standby always_false' haproxy.cfg";
@@ -104,7 +172,7 @@ fn fast_failover_is_on_only_while_two_nodes_respond_quickly() {
 }
 
 #[test]
-#[ignore = "needs HAProxy"]
+#[ignore = "in test-rest; needs HAProxy"]
 fn an_edited_file_keeps_its_settings_and_follows_the_cluster() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -124,7 +192,7 @@ fn an_edited_file_keeps_its_settings_and_follows_the_cluster() {
 }
 
 #[test]
-#[ignore = "needs HAProxy"]
+#[ignore = "in test-rest; needs HAProxy"]
 fn additions_are_validated_stay_private_and_never_block_the_follower() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -164,7 +232,7 @@ fn additions_are_validated_stay_private_and_never_block_the_follower() {
 }
 
 #[test]
-#[ignore = "needs HAProxy"]
+#[ignore = "in test-rest; needs HAProxy"]
 fn check_never_approves_a_file_that_has_failed_to_load() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -198,13 +266,17 @@ fn the_load_balancer_survives_a_rollback_to_0_9_and_another_upgrade() {
 
     site.sh(5, "sed -i 's/server n1/server old/' haproxy.cfg")
         .unwrap();
-    site.sh(5, &released_connect).unwrap();
+    keep_signing_during(&site, || {
+        site.sh(5, &released_connect).unwrap();
+    });
     assert_eq!(read(&site, "haproxy.cfg"), current);
     assert!(site.signs(10, LEVEL));
     site.sh(5, REQUEST_ADDITION).unwrap();
 
-    site.sh(5, &format!("rm haproxy.cfg && {released_connect}"))
-        .unwrap();
-    site.script(5, CONNECT).unwrap();
+    keep_signing_during(&site, || {
+        site.sh(5, &format!("rm haproxy.cfg && {released_connect}"))
+            .unwrap();
+        site.script(5, CONNECT).unwrap();
+    });
     assert_eq!(read(&site, "haproxy.cfg"), current);
 }

@@ -130,7 +130,18 @@ impl<'a> Follower<'a> {
             return Ok(());
         }
         self.log("updating the file to this version's settings");
-        self.apply(&before, &after)
+        let Err(error) = self.apply(&before, &after) else {
+            return Ok(());
+        };
+        if Connection::load(&self.slot)?.as_ref() != Some(&after) {
+            return Err(error);
+        }
+
+        // Settings that fail to load would also keep HAProxy from starting after a reboot.
+        self.log(&error.message);
+        self.log("restoring the previous settings");
+        self.pending_reload.set(Some(Backoff::immediate()));
+        self.apply(&after, &before)
     }
 
     async fn follow_response_times(&self) {
@@ -279,9 +290,10 @@ impl<'a> Follower<'a> {
 
         let pending = self.pending_reload.get();
         if pending.is_some_and(|backoff| backoff.since.elapsed() < backoff.wait) {
-            return Err(ExitError::failed(
-                "HAProxy failed to reload, and the next attempt is pending; see its log",
-            ));
+            return Err(ExitError::failed(format!(
+                "HAProxy failed to reload, and the next attempt is pending; {}",
+                services::how_to_diagnose(self.machine, &self.slot)
+            )));
         }
 
         let result = services::reload_haproxy(self.machine, &self.slot);
