@@ -131,8 +131,11 @@ impl Setup {
             }
         } else {
             extra_backups = &self.backups;
-            let placeholder = unfinished::find_placeholder(&machine.admin_client()?.keys().await?);
-            if status.nodes.len() > 1 && placeholder.is_none() {
+            let reports = machine.admin_client()?.keys().await?;
+            let placeholder = unfinished::find_placeholder(&reports);
+            let is_under_way = placeholder.is_some()
+                || unfinished::has_keys_left(machine, &status.member, &reports)?;
+            if status.nodes.len() > 1 && !is_under_way {
                 // The peers are back, so any interrupted recovery is no longer needed.
                 recovery_files::archive(machine)?;
             }

@@ -4,6 +4,8 @@
 //! the old nodes.
 
 use std::cmp::Reverse;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
@@ -19,6 +21,9 @@ const DIR: &str = "recovering";
 
 /// Distinguishes the backups that the operator supplied from the export of this machine's disk.
 const BACKUP_PREFIX: &str = "given-";
+
+/// Exists once the recovery has passed its preflight check, and identifies the node that ran it.
+const STARTED: &str = "started";
 
 /// Returns the files of an unfinished recovery. An unreadable directory is an error, because it may
 /// contain watermarks.
@@ -36,6 +41,26 @@ pub(crate) fn pending(machine: &Machine) -> Result<Vec<PathBuf>> {
 /// Returns whether the unfinished recovery began with a surviving node on this machine.
 pub(crate) fn has_disk_export(machine: &Machine) -> Result<bool> {
     Ok(pending(machine)?.iter().any(|file| !is_backup(file)))
+}
+
+/// Records that `member` is about to enroll the keys in the stored files, if there are any.
+pub(crate) fn mark_started(machine: &Machine, member: &str) -> Result<()> {
+    if pending(machine)?.is_empty() {
+        return Ok(());
+    }
+
+    let marker = machine.path_in_config_dir(DIR).join(STARTED);
+    disk::write_atomically(&marker, &[member.as_bytes()]).map_err(ExitError::io)
+}
+
+/// Returns the member that has [started](mark_started) the recovery, if any.
+pub(super) fn started_by(machine: &Machine) -> Result<Option<String>> {
+    let marker = machine.path_in_config_dir(DIR).join(STARTED);
+    match fs::read_to_string(&marker) {
+        Ok(member) => Ok(Some(member)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(ExitError::io(disk::with_path_context(&marker, error))),
+    }
 }
 
 /// Exports the watermarks of the local node, which must be stopped.
@@ -102,8 +127,6 @@ fn is_backup(file: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     const BACKUP: &[u8] = br#"{"format": 1, "cluster_id": "01", "node": 1, "from_disk": false,

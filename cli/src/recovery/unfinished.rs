@@ -4,6 +4,7 @@
 use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::ExitError;
+use status::manual;
 use status::phrasing::finish_recovery_advice;
 use tezos::PublicKeyHash;
 
@@ -27,11 +28,14 @@ pub(crate) fn check_can_enroll(
 
     let fix = if let Some(placeholder) = find_placeholder(reports) {
         finish_recovery_advice(placeholder)
-    } else if pending_disabled_keys(config)?
+    } else if reserved_keys(config)?
         .iter()
         .any(|key| new_keys.contains(&key))
     {
-        "To resume it, run `quorate recover`.".to_owned()
+        format!(
+            "To resume it, run `quorate recover`. If you can't, see {}.",
+            manual::section("recovery", "Interrupted recoveries")
+        )
     } else {
         return Ok(());
     };
@@ -52,16 +56,31 @@ pub(crate) fn find_placeholder(reports: &KeyReports) -> Option<PublicKeyHash> {
     })
 }
 
-/// Returns the disabled keys of a guided recovery that was started on this machine. The enabled ones
-/// can still be enrolled, as scripts may do after the preflight check has refused a recovery.
-fn pending_disabled_keys(config: &Config) -> Result<Vec<PublicKeyHash>> {
+/// Returns whether the local node, `member`, has started a guided recovery that has keys left to
+/// enroll. A machine that has since joined another cluster is a different member.
+pub(crate) fn has_keys_left(machine: &Machine, member: &str, reports: &KeyReports) -> Result<bool> {
+    if recovery_files::started_by(machine)?.as_deref() != Some(member) {
+        return Ok(false);
+    }
+    let keys = reserved_keys(&machine.config()?)?;
+    Ok(keys.iter().any(|key| reports.enrolled(*key).is_none()))
+}
+
+/// Returns the keys that a guided recovery on this machine must enroll itself.
+fn reserved_keys(config: &Config) -> Result<Vec<PublicKeyHash>> {
     let Some(config_file) = config.file.clone() else {
         return Ok(Vec::new());
     };
-
-    let files = recovery_files::pending(&Machine { config_file })?;
+    let machine = Machine { config_file };
+    let files = recovery_files::pending(&machine)?;
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(backups::read(&files)?.disabled())
+
+    // Scripts may enroll the enabled keys after the preflight check has refused a recovery.
+    let old = backups::read(&files)?;
+    if recovery_files::started_by(&machine)?.is_none() {
+        return Ok(old.disabled());
+    }
+    Ok(old.keys.into_keys().collect())
 }

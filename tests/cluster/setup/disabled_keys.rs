@@ -137,6 +137,44 @@ fn an_interrupted_recovery_leaves_a_stopped_key_and_can_be_finished_r39() {
 
 #[test]
 #[ignore = "in test-rest"]
+fn a_script_cannot_enroll_an_enabled_key_ahead_of_an_interrupted_recovery_r39() {
+    let (site, lost) = lose_cluster_after(&["key edit $BAKER --add-operation ballot"]);
+    site.script(2, &format!("{RECOVER} --secret-key-file key"))
+        .unwrap();
+    site.kill(2);
+
+    // This is what that recovery would have left if it had stopped before its first command.
+    site.script(
+        3,
+        "setup --no-key --octez-node 10.0.0.10 --baker $BAKER --yes",
+    )
+    .unwrap();
+    site.script(3, "key import --file key").unwrap();
+    site.sh(3, "cp -r ../2/recovered-* recovering").unwrap();
+
+    site.fails_with(3, "key enroll $BAKER --yes", "unfinished recovery");
+
+    // Attribute that recovery to this node.
+    let member = site.json(3, "cluster status").unwrap()["member"].take();
+    site.write(3, "recovering/started", member.as_str().unwrap());
+
+    // The recovery still resumes once the cluster has more nodes and another key.
+    let join = site.script(3, "invite --yes").unwrap();
+    for machine in [4, 5] {
+        site.script(machine, join.trim_start_matches("quorate "))
+            .unwrap();
+    }
+    site.script(3, "key enroll $CLIENT_KEY --yes").unwrap();
+    site.script(3, "key disable $CLIENT_HASH --yes").unwrap();
+    site.script(3, "recover --yes").unwrap();
+
+    let reports: KeyReports = serde_json::from_value(site.json(3, "key list").unwrap()).unwrap();
+    let recovered = reports.enrolled(site.expand("$BAKER").parse().unwrap());
+    assert_keeps_watermarks(&lost, recovered.unwrap());
+}
+
+#[test]
+#[ignore = "in test-rest"]
 fn the_watermarks_of_a_removed_chain_are_recovered_r39() {
     let (site, lost) = lose_cluster_after(&[
         "key edit $BAKER --add-chain NetXnHfVqm9iesp=1000",
