@@ -259,6 +259,10 @@ fn disabling_or_erasing_a_pending_key_names_its_cycle() {
     site.run(1, &format!("key disable {consensus}"))
         .exits_with(0, &format!("{} continue: «yes» ...", warning(&consensus)));
 
+    // A command that fails may already have disabled a key.
+    site.run(1, &format!("key disable {companion} --generation 99 --yes"))
+        .exits_with(1, &warning(&companion));
+
     // The node remembers the registration if octez-node fails.
     site.stub_rpc("$BAKER/consensus_key", &json!("unreadable"));
     site.run(1, &format!("key disable {companion} --yes"))

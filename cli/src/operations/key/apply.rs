@@ -45,28 +45,54 @@ pub(crate) async fn apply(
         .map(|declared| declared.enrollment.public_key.hash())
         .filter(|key| reports.enrolled(*key).is_some_and(|key| key.enabled))
         .collect();
-    // Unless a person can act on this warning, it must not delay a stop.
-    let warn_if_pending =
-        async || pending::warn(config, node.status().await.ok().as_ref(), &disabled).await;
-    if prompt.is_attended() {
-        warn_if_pending().await;
-    }
+    let commit = async || {
+        confirm_and_commit(
+            config,
+            &node,
+            &reports,
+            &mut wanted,
+            &notices,
+            intent,
+            prompt,
+        )
+        .await
+    };
+    pending::with_warning(config_file, &node, &disabled, prompt, commit).await?;
 
+    let enabled: Vec<_> = wanted
+        .iter()
+        .filter(|declared| declared.enabled)
+        .map(|declared| declared.enrollment.public_key.hash())
+        .collect();
+    check::report_readiness(&node, &enabled).await;
+    Ok(())
+}
+
+async fn confirm_and_commit(
+    config: &Config,
+    node: &AdminClient,
+    reports: &KeyReports,
+    wanted: &mut [DeclaredKey],
+    notices: &[Notice],
+    intent: Intent,
+    prompt: Prompt,
+) -> Result<()> {
+    let steps = plan::plan(reports, wanted);
     let clearance = Preflight::new(config, EntryPoint::KeyCommand, prompt)?
         .with_intent(Intent {
             is_from_keys_file: true,
             ..intent
         })
-        .clear_commands(&reports, &plan::commands(&steps), async || {
+        .clear_commands(reports, &plan::commands(&steps), async || {
             notices.iter().for_each(Notice::print);
-            confirm(&reports, &steps, prompt)
+            confirm(reports, &steps, prompt)
         })
         .await?;
 
     // The chain kept advancing while the prompt was open, possibly past the whole observation
     // period, so recompute the first levels from its new head.
     if !prompt.assumes_yes() {
-        let latest = adjust_first_levels(config, &node, &reports, &mut wanted).await?;
+        let latest = adjust_first_levels(config, node, reports, wanted).await?;
         latest
             .iter()
             .filter(|notice| !notices.contains(notice))
@@ -76,27 +102,16 @@ pub(crate) async fn apply(
     // Stop at the first refusal, because each step builds on the ones before it. `reports` is still
     // the state that the operator confirmed, so its generations make the cluster refuse a step for
     // a key that has changed since.
-    let steps = plan::plan(&reports, &wanted);
-    let approved = clearance.approve(&node, plan::commands(&steps)).await?;
+    let steps = plan::plan(reports, wanted);
+    let approved = clearance.approve(node, plan::commands(&steps)).await?;
     for (step, command) in steps.iter().zip(approved) {
-        command.commit(&node).await?;
+        command.commit(node).await?;
         if let Some(title) = step.description.first() {
             output::print(
                 &Text::new(Style::Success, "done").then(Style::Plain, format!(": {title}")),
             );
         }
     }
-
-    if !prompt.is_attended() {
-        warn_if_pending().await;
-    }
-
-    let enabled: Vec<_> = wanted
-        .iter()
-        .filter(|declared| declared.enabled)
-        .map(|declared| declared.enrollment.public_key.hash())
-        .collect();
-    check::report_readiness(&node, &enabled).await;
     Ok(())
 }
 

@@ -170,23 +170,14 @@ impl KeyChange {
                 warnings.push(format!("{key} has attested in the last minute"));
             }
 
-            // Unless a person can act on this warning, it must not delay the stop.
-            let warn_if_pending = async || {
-                if let Ok(config) = Config::load(file) {
-                    pending::warn(&config, node.status().await.ok().as_ref(), &[key]).await;
-                }
+            let disable = async || {
+                let question = format!("Stop signing with {key} on all nodes?");
+                self.prompt.confirm_despite(&warnings, &question)?;
+                node.propose(command).await
             };
-            if self.prompt.is_attended() {
-                warn_if_pending().await;
-            }
-            self.prompt
-                .confirm_despite(&warnings, &format!("Stop signing with {key} on all nodes?"))?;
-
-            let change = ChangeOutput::new(node.propose(command).await?);
-            if !self.prompt.is_attended() {
-                warn_if_pending().await;
-            }
-            drain(&node, change).await
+            let committed =
+                pending::with_warning(file, &node, &[key], self.prompt, disable).await?;
+            drain(&node, ChangeOutput::new(committed)).await
         })
     }
 

@@ -1,6 +1,7 @@
 //! Warns that the chain will switch to a key that the operator is disabling or erasing.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use node::config::Config;
@@ -8,10 +9,37 @@ use status::{DelegateKey, Status, manual};
 use tezos::PublicKeyHash;
 use tokio::time::timeout;
 
-use crate::ui::output;
+use crate::local::AdminClient;
+use crate::ui::{Prompt, output};
 
 /// An operator may be disabling a key in an emergency, with octez-node down.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs `disable`, which asks for confirmation and disables `keys`, and warns about the pending ones.
+///
+/// The warning comes first only if a person can act on it, because it must not delay a script's
+/// stop. It also follows a failure, which may have come after a key was disabled.
+pub(super) async fn with_warning<T>(
+    config_file: &Path,
+    node: &AdminClient,
+    keys: &[PublicKeyHash],
+    prompt: Prompt,
+    disable: impl AsyncFnOnce() -> T,
+) -> T {
+    let show_warning = async || {
+        if let Ok(config) = Config::load(config_file) {
+            warn(&config, node.status().await.ok().as_ref(), keys).await;
+        }
+    };
+
+    if prompt.is_attended() {
+        show_warning().await;
+        return disable().await;
+    }
+    let outcome = disable().await;
+    show_warning().await;
+    outcome
+}
 
 /// Warns about each of these keys that is pending. `status` is that of the running node, if any.
 pub(crate) async fn warn(config: &Config, status: Option<&Status>, keys: &[PublicKeyHash]) {
