@@ -27,6 +27,7 @@ fn size(path: &Path) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn disk_usage_stays_bounded_over_a_million_entries() {
     let test_dir = TestDir::new();
     let mut log = test_dir.open().unwrap();

@@ -70,6 +70,7 @@ async fn the_commit_position_survives_a_crash_without_a_database_write_r8() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn flushes_and_compactions_are_not_mistaken_for_damage() {
     let temp = tempfile::tempdir().unwrap();
     let (dir, mut log) = create(temp.path()).await;

@@ -324,6 +324,7 @@ async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
 }
 
 #[tokio::test]
+#[ignore = "in test-rest"]
 async fn damage_gives_the_exact_state_or_a_refusal_r8() {
     let temp = tempfile::tempdir().unwrap();
     let image = crash_image(temp.path(), Layout::TwoWalFiles).await;
