@@ -18,7 +18,7 @@ FOR ?= 1h
 RELIABILITY := docs/dev/reliability.md
 SOAK_SECTION := /^\#\# Soak test$$/,$$
 # The release from which the soak test upgrades.
-SOAK_FROM := ee6df536
+SOAK_FROM := 44b1745f
 
 # See EARLIER_BUILD in chaos/src/operator.rs.
 OPERATOR_RELEASE = $(call earlier-builds,31c1fa0)

@@ -4,6 +4,7 @@
 mod baker;
 mod faults;
 mod plan;
+mod prometheus;
 mod report;
 mod resources;
 mod verdict;
@@ -38,6 +39,7 @@ use crate::screen;
 use baker::Baking;
 use faults::Injection;
 use plan::{Fault, FaultKind, LONG_LIVED, Plan};
+use prometheus::Prometheus;
 use resources::Sample;
 use verdict::{Episode, Observations, count_lost};
 
@@ -53,6 +55,9 @@ const REQUEST_TIME: Duration = Duration::from_millis(2 * ROUND_TRIP_MS);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long an alert may outlast the last fault. `QuorateManyElections` looks back 15 minutes.
+const ALERT_TIMEOUT: Duration = Duration::from_secs(17 * 60);
+
 /// Only meant to catch hangs. Even the shortest run must have time to inject every fault once.
 const OVERTIME_MAX: Duration = Duration::from_secs(3_600);
 
@@ -63,7 +68,8 @@ pub(super) async fn run(
     earlier: &Path,
     duration: Duration,
 ) -> Result<ExitCode, ScenarioError> {
-    if let Some(missing) = NEEDS_WITH_FUSE.iter().find_map(|need| need.missing()) {
+    let mut needs = NEEDS_WITH_FUSE.iter().chain([&prometheus::REQUIREMENT]);
+    if let Some(missing) = needs.find_map(|need| need.missing()) {
         return Err(ScenarioError::Missing(missing));
     }
     let plan =
@@ -92,6 +98,10 @@ pub(super) async fn run(
     let steps = Box::pin(async {
         let soak = Soak {
             baking: start_cluster(&mut context, &earlier).await?,
+            prometheus: Prometheus::start(
+                context.world()?,
+                &context.directory().join("prometheus"),
+            )?,
             context: &mut context,
             program: &runner.program,
             observed: &mut observed,
@@ -211,6 +221,7 @@ struct Soak<'a> {
     /// The executable to upgrade to.
     program: &'a Path,
     baking: Baking,
+    prometheus: Prometheus,
     observed: &'a mut Observations,
     /// How many levels have been added to `observed`, or skipped while all machines were off.
     counted_levels: usize,
@@ -246,13 +257,38 @@ impl Soak<'_> {
 
         self.context.record_healed(&NODES);
         self.baking.bake_level().await?;
+        self.observed.still_records_signatures = self.has_recorded_attestation().await?;
+
+        self.wait_for_alerts_to_resolve().await?;
+        self.observed.fired_alerts = self.prometheus.fired_alerts().await?;
         self.baking.stop().await;
         let refusals = self.baking.refused_conflicts();
         self.observed.refused_conflicts = refusals.saturating_sub(earlier_refusals);
         self.count_quiet_levels();
         self.context.record_states(&NODES).await?;
-        self.observed.still_records_signatures = self.has_recorded_attestation().await?;
         Ok(())
+    }
+
+    /// Bakes without faults or conflicts, and records any alerts that remain on a timeout.
+    async fn wait_for_alerts_to_resolve(&mut self) -> Result<(), ScenarioError> {
+        screen::note("waiting for the alerts to resolve, which takes about 15 minutes");
+        self.baking.stop_conflicts();
+
+        // These machines lack the package's backup timer.
+        let backups = self.context.directory().join("backups");
+        disk::create_dir(&backups).map_err(ScenarioError::file(&backups))?;
+        let export = ["watermarks", "export", "--out", &backups.to_string_lossy()];
+        self.context.world()?.quorate(LONG_LIVED, &export).await?;
+
+        let deadline = Deadline::after(ALERT_TIMEOUT);
+        loop {
+            self.baking.bake_level().await?;
+            let active = self.prometheus.active_alerts().await?;
+            if active.is_empty() || deadline.has_expired() {
+                self.observed.unresolved_alerts = active;
+                return Ok(());
+            }
+        }
     }
 
     async fn inject_on_cluster(&mut self, kind: FaultKind) -> Result<(), ScenarioError> {

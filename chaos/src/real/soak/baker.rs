@@ -1,6 +1,5 @@
 //! Runs the [standard baker](crate::baker), and a second one that contradicts it.
 
-use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +34,7 @@ struct Progress {
 pub(super) struct Baking {
     pub(super) client: Arc<Tz4Baker>,
     progress: watch::Receiver<Progress>,
-    members: watch::Sender<[u64; 3]>,
+    members: watch::Sender<Vec<u64>>,
     task: JoinSet<()>,
 }
 
@@ -47,7 +46,7 @@ impl Baking {
         let client = Arc::new(Tz4Baker::new(context, LONG_LIVED)?);
 
         let (sender, progress) = watch::channel(Progress::default());
-        let members = watch::Sender::new(NODES);
+        let members = watch::Sender::new(NODES.to_vec());
         let baker = Baker {
             client: Arc::clone(&client),
             chain,
@@ -87,7 +86,12 @@ impl Baking {
 
     /// Tells the second baker the current node IDs, by which the load balancer names its servers.
     pub(super) fn set_members(&self, ids: [u64; 3]) {
-        self.members.send_replace(ids);
+        self.members.send_replace(ids.to_vec());
+    }
+
+    /// Leaves the second baker with no node to address.
+    pub(super) fn stop_conflicts(&self) {
+        self.members.send_replace(Vec::new());
     }
 
     pub(super) fn started_levels(&self) -> usize {
@@ -111,7 +115,7 @@ struct Baker {
     client: Arc<Tz4Baker>,
     chain: MockOctezNode,
     progress: watch::Sender<Progress>,
-    members: watch::Receiver<[u64; 3]>,
+    members: watch::Receiver<Vec<u64>>,
 }
 
 impl Baker {
@@ -119,7 +123,7 @@ impl Baker {
         let mut ticks = interval(LEVEL_TIME);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        for node in iter::repeat_with(|| *self.members.borrow()).flatten() {
+        for turn in (0..NODES.len()).cycle() {
             let head = self.chain.facts().level;
             let Some(level) = Level::new(head.saturating_add(1)) else {
                 return;
@@ -143,7 +147,10 @@ impl Baker {
                 .send_modify(|progress| progress.results.push(result));
 
             sleep(conflict_time.remaining()).await;
-            self.contradict(at, signed, node, level_end).await;
+            let node = self.members.borrow().get(turn).copied();
+            if let Some(node) = node {
+                self.contradict(at, signed, node, level_end).await;
+            }
         }
     }
 

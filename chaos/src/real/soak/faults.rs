@@ -22,7 +22,7 @@ use crate::real::tz4_baker::Tz4Baker;
 use crate::real::world::STEP_TIMEOUT;
 
 /// Long enough to tell a cluster that loses one level from one that keeps losing them.
-const SLOW_TIME: Duration = LEVEL_TIME.saturating_mul(5);
+const FAULT_TIME: Duration = LEVEL_TIME.saturating_mul(5);
 const DOWNTIME_MAX: Duration = LEVEL_TIME.saturating_mul(2);
 
 /// Long enough to count as a stall, but not as a hung disk.
@@ -31,7 +31,10 @@ const STALL_TIME: Duration = Duration::from_millis(1_400);
 const BETWEEN_STALLS: Duration = Duration::from_millis(3_500);
 const STALLS: u32 = 6;
 
-/// The first version that 0.8.0 refuses for a tz4 key.
+/// Low enough that a node releases its emergency reserve.
+const LOW_SPACE_BYTES: u64 = 48 << 20;
+
+/// The version that we expect bakers to request under protocol 027.
 const NEWER_SIGNATURE_VERSION: u8 = 4;
 
 pub(super) struct Injection<'a> {
@@ -49,9 +52,11 @@ impl Injection<'_> {
             FaultKind::Upgrade => self.upgrade(program).await?,
             FaultKind::Restart => self.restart().await?,
             FaultKind::Kill => self.kill().await?,
+            FaultKind::FailedLink => self.fail_link().await?,
             FaultKind::SlowLink | FaultKind::SlowFirstNode => self.slow_link().await?,
             FaultKind::SlowDisk => self.slow_disk().await?,
             FaultKind::Stalls => self.stall_disk().await?,
+            FaultKind::LowSpace => self.fill_disks().await?,
             FaultKind::ReplayedApply => self.replay_apply().await?,
             FaultKind::NewerVersion => {
                 self.baker.set_signature_version(NEWER_SIGNATURE_VERSION);
@@ -151,11 +156,41 @@ impl Injection<'_> {
         format!("down for {} ms", downtime.as_millis())
     }
 
+    /// Cuts the link to a follower. The one that receives the requests is the worst case.
+    async fn fail_link(&mut self) -> Result<String, ScenarioError> {
+        let entry_node = self.baker.entry_node().await;
+        let world = self.context.world()?;
+        let (_, mut followers) = world.leader_and_followers().await?;
+        followers.retain(|follower| *follower != self.machine);
+        let entry = followers
+            .iter()
+            .find(|follower| Some(world.node_id(**follower)) == entry_node);
+        let peer = match entry {
+            Some(entry) => *entry,
+            None => self.context.pick_node(&followers)?,
+        };
+
+        let network = self.context.network()?;
+        // Earlier power cuts may have dropped packets too.
+        network.conditions().dropped = 0;
+        network.cut(self.machine, peer);
+        network.cut(peer, self.machine);
+        sleep(FAULT_TIME).await;
+
+        let dropped = network.heal();
+        if dropped == 0 {
+            return Err(self.no_effect("no packet was dropped"));
+        }
+        Ok(format!(
+            "{dropped} packets to and from machine {peer} were dropped"
+        ))
+    }
+
     async fn slow_link(&mut self) -> Result<String, ScenarioError> {
         let delay = self.draw_delay();
         let network = self.context.network()?;
         network.conditions().slow_uplink = Some((self.machine, delay));
-        sleep(SLOW_TIME).await;
+        sleep(FAULT_TIME).await;
         network.conditions().slow_uplink = None;
 
         let slowed = mem::take(&mut network.conditions().slowed);
@@ -173,7 +208,7 @@ impl Injection<'_> {
         let disk = self.context.disk(self.machine)?;
         let slowed_before = disk.stats().slowed;
         disk.set_fsync_delay(FsyncDelay::Fixed(delay));
-        sleep(SLOW_TIME).await;
+        sleep(FAULT_TIME).await;
         disk.set_fsync_delay(FsyncDelay::Not);
 
         let slowed = disk.stats().slowed.saturating_sub(slowed_before);
@@ -198,6 +233,22 @@ impl Injection<'_> {
             return Err(self.no_effect("no fsync stalled"));
         }
         Ok(format!("{slowed} fsyncs stalled"))
+    }
+
+    async fn fill_disks(&self) -> Result<String, ScenarioError> {
+        for machine in NODES {
+            self.context.disk(machine)?.enospc_after(LOW_SPACE_BYTES);
+        }
+        sleep(FAULT_TIME).await;
+
+        for machine in NODES {
+            let disk = self.context.disk(machine)?;
+            if disk.stats().free_bytes < LOW_SPACE_BYTES.saturating_mul(2) {
+                return Err(self.no_effect("a node has kept its reserve"));
+            }
+            disk.clear_space_limit();
+        }
+        Ok("every node released its reserve".to_owned())
     }
 
     /// Applies the policies with which the keys were first enrolled, as a repeated playbook would.

@@ -17,9 +17,11 @@ pub(super) enum FaultKind {
     Kill,
     PowerCut,
     Replacement,
+    FailedLink,
     SlowLink,
     SlowDisk,
     Stalls,
+    LowSpace,
     SlowFirstNode,
     ReplayedApply,
     NewerVersion,
@@ -28,16 +30,20 @@ pub(super) enum FaultKind {
 
 impl FaultKind {
     /// Each round injects these once on the leader and once on a follower.
-    const PER_ROLE: [Self; 8] = [
+    const PER_ROLE: [Self; 9] = [
         Self::Restart,
         Self::Kill,
         Self::PowerCut,
         Self::Replacement,
+        Self::FailedLink,
         Self::SlowLink,
         Self::SlowDisk,
         Self::Stalls,
         Self::ReplayedApply,
     ];
+
+    /// Each round injects these once.
+    const WITHOUT_ROLE: [Self; 2] = [Self::SlowFirstNode, Self::LowSpace];
 
     pub(super) const fn stops_node(self) -> bool {
         match self {
@@ -51,6 +57,8 @@ impl FaultKind {
             | Self::SlowDisk
             | Self::Stalls
             | Self::SlowFirstNode
+            | Self::FailedLink
+            | Self::LowSpace
             | Self::ReplayedApply
             | Self::NewerVersion => false,
         }
@@ -66,6 +74,8 @@ impl FaultKind {
             | Self::Kill
             | Self::PowerCut
             | Self::Replacement
+            | Self::FailedLink
+            | Self::LowSpace
             | Self::ReplayedApply
             | Self::NewerVersion => 0,
         }
@@ -96,11 +106,13 @@ impl fmt::Display for Fault {
             FaultKind::Kill => "kill -9 of",
             FaultKind::PowerCut => "power cut of",
             FaultKind::Replacement => "replacement of",
+            FaultKind::FailedLink => "failed link between a follower and",
             FaultKind::SlowLink => "slow link on",
             FaultKind::SlowDisk => "slow disk on",
             FaultKind::Stalls => "disk stalls on",
             FaultKind::ReplayedApply => "replayed key apply on",
             FaultKind::SlowFirstNode => "slow first node, which is",
+            FaultKind::LowSpace => return formatter.write_str("low disk space on all nodes"),
             FaultKind::NewerVersion => return formatter.write_str("newer signature version"),
             FaultKind::JointPowerCut => return formatter.write_str("joint power cut"),
         };
@@ -127,7 +139,7 @@ impl Plan {
         let faults: Vec<_> = FaultKind::PER_ROLE
             .into_iter()
             .flat_map(|kind| [true, false].map(|on_leader| Fault { kind, on_leader }))
-            .chain([Fault::without_role(FaultKind::SlowFirstNode)])
+            .chain(FaultKind::WITHOUT_ROLE.map(Fault::without_role))
             .filter(|fault| {
                 only.is_empty() || only.iter().any(|part| fault.to_string().contains(part))
             })
@@ -190,6 +202,6 @@ mod tests {
 
         faults.extend((0..4).map(|_| plan.next(1, &mut random)));
         assert!(plan.has_completed_round());
-        assert_eq!(faults.len(), 17);
+        assert_eq!(faults.len(), 20);
     }
 }

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use status::phrasing::join_with_and;
+
+use super::prometheus::AlertSeverity;
 use super::resources::RESOURCES;
 use super::verdict::{Episode, Observations, count_lost};
 use crate::baker::LevelResult;
@@ -20,9 +23,9 @@ the machines are back count.";
 
 const USAGE: &str = "\
 Early and late usage are the lowest samples in the second and the last quarter of the run, on the
-node that never restarts. The peak is the highest sample on any node. The Raft log and its buffers
-take hours to fill, so memory and disk use have an empirical allowance for growth. Staying within it
-rules out a fast leak, but doesn't show that usage is flat.";
+node that never restarts. The peak is the highest sample on any node. The Raft log takes hours to
+fill, so disk use has an empirical allowance for growth. Memory only has a ceiling. Staying within
+these limits rules out a fast leak, but doesn't show that usage is flat.";
 
 pub(super) fn render(
     observed: &Observations,
@@ -33,7 +36,7 @@ pub(super) fn render(
     let failures = observed.failures();
     let has_trends = RESOURCES
         .iter()
-        .all(|resource| resource.trend(&observed.samples).is_some());
+        .any(|resource| resource.trend(&observed.samples).is_some());
     let verdict = if !failures.is_empty() {
         format!("**The soak test failed.**\n\n- {}", failures.join("\n- "))
     } else if has_trends {
@@ -44,8 +47,9 @@ pub(super) fn render(
 
     let summary = format!(
         "`make chaos-long SOAK=yes` generates this section; see [the method](fault-injection.md#soak-test).\n\
-         One cluster was upgraded from {} to {} and ran for {} minutes with seed {seed}.\n\
-         It went through {} faults, and refused {} requests to double sign after the upgrade.",
+         One cluster was upgraded from {} to {} and ran for {} minutes with seed {seed}, including the\n\
+         final wait for alerts to resolve. It went through {} faults, and refused {} requests to\n\
+         double sign after the upgrade.",
         observed.earlier_version,
         observed.version,
         elapsed.as_secs() / 60,
@@ -66,6 +70,7 @@ pub(super) fn render(
         &summary,
         LEVELS,
         &levels(observed),
+        &alerts(observed),
         USAGE,
         &usage(observed),
         &environment,
@@ -109,13 +114,30 @@ fn levels(observed: &Observations) -> String {
     table(headers, rows.chain([quiet])).unwrap_or_default()
 }
 
+fn alerts(observed: &Observations) -> String {
+    let names = |severity| {
+        let mut fired = Vec::from_iter(&observed.fired_alerts);
+        fired.retain(|alert| alert.severity == severity);
+        if fired.is_empty() {
+            return "none".to_owned();
+        }
+        join_with_and(fired.iter().map(|alert| format!("`{}`", alert.name)))
+    };
+
+    format!(
+        "Prometheus fired these alerts with the shipped rules:\n\n- Pages: {}\n- Tickets: {}",
+        names(AlertSeverity::Page),
+        names(AlertSeverity::Ticket)
+    )
+}
+
 fn usage(observed: &Observations) -> String {
     let rows = RESOURCES.iter().map(|resource| {
         let [early, late, allowed_growth] = match resource.trend(&observed.samples) {
             Some(trend) => {
                 [trend.early, trend.late, trend.allowed_growth].map(|value| value.to_string())
             }
-            None => ["too few samples", "", ""].map(str::to_owned),
+            None => Default::default(),
         };
         let peak = resource.peak(&observed.samples).to_string();
         [

@@ -13,41 +13,35 @@ use crate::real::world::World;
 /// A trend needs at least this many samples in each quarter of the run.
 const QUARTER_MIN: usize = 3;
 
-/// Each level adds about 6.4 log entries, half of them refusals. At that rate, the buffers fill as
-/// follows:
-///
-/// | What grows | Limit | Estimated levels until full |
-/// |---|---|---|
-/// | Recent state hashes | 4,096 entries | 640 |
-/// | Entry cache | 1 MiB of encoded entries | 2,000 |
-/// | Retained log, on disk | 20,000 entries behind the snapshot | 3,500 |
-/// | The log's memtable | 4 MiB, after which it is flushed | 6,000 (ten hours) |
 pub(super) const RESOURCES: [Resource; 3] = [
     Resource {
         name: "Anonymous memory (KiB)",
         read: |usage| usage.memory_kib,
-        noise: 2 << 10,
-        // An empirical 1 KiB for each entry, which is in the entry cache and in a memtable.
-        log_per_level: 9,
-        log_max: 32 << 10,
-        // Half of the lowest memory limit that `quorate check` accepts.
-        ceiling: 128 << 10,
+        // The allocator retains memory in steps of several MiB, which a trend mistakes for a leak.
+        growth: None,
+        // This leaves room for such a step once the entry cache and the memtables are full.
+        ceiling: 40 << 10,
     },
     Resource {
         name: "File descriptors",
         read: |usage| usage.descriptors,
-        noise: 5,
-        log_per_level: 0,
-        log_max: 0,
+        growth: Some(AllowedGrowth {
+            noise: 5,
+            log_per_level: 0,
+            log_max: 0,
+        }),
         ceiling: 128,
     },
     Resource {
         name: "Data directory (KiB)",
         read: |usage| usage.disk_kib,
-        // The write-ahead log grows in steps of 1 MiB.
-        noise: 1_280,
-        log_per_level: 5,
-        log_max: 32 << 10,
+        growth: Some(AllowedGrowth {
+            // The write-ahead log grows in steps of 1 MiB.
+            noise: 1_280,
+            // A level adds about 6.4 entries, so the retained log takes 3,500 levels to fill.
+            log_per_level: 5,
+            log_max: 32 << 10,
+        }),
         // The reserve file, plus the bound that the store's test enforces over a million entries.
         ceiling: (64 + 48) << 10,
     },
@@ -107,6 +101,13 @@ impl Sample {
 pub(super) struct Resource {
     pub(super) name: &'static str,
     read: fn(&Usage) -> u64,
+    /// `None` if only the ceiling is checked.
+    growth: Option<AllowedGrowth>,
+    /// The most that any node may use.
+    pub(super) ceiling: u64,
+}
+
+struct AllowedGrowth {
     /// The growth that is allowed regardless of time, such as from becoming the leader.
     noise: u64,
     /// The growth that one level's log entries explain. With default settings, it takes hours to
@@ -114,8 +115,6 @@ pub(super) struct Resource {
     log_per_level: u64,
     /// The most that log entries can explain, however long the run is.
     log_max: u64,
-    /// The most that any node may use.
-    pub(super) ceiling: u64,
 }
 
 /// The long-lived node's lowest usage in the second and the last quarter of the samples.
@@ -129,8 +128,9 @@ pub(super) struct Trend {
 }
 
 impl Resource {
-    /// Returns `None` if there are too few samples.
+    /// Returns `None` if there are too few samples, or only the ceiling is checked.
     pub(super) fn trend(&self, samples: &[Sample]) -> Option<Trend> {
+        let growth = self.growth.as_ref()?;
         let length = samples.len() / 4;
         if length < QUARTER_MIN {
             return None;
@@ -146,11 +146,14 @@ impl Resource {
                 .min()
         };
         let levels = last.first()?.levels.saturating_sub(second.first()?.levels);
-        let log_growth = self.log_per_level.saturating_mul(levels).min(self.log_max);
+        let log_growth = growth
+            .log_per_level
+            .saturating_mul(levels)
+            .min(growth.log_max);
         Some(Trend {
             early: lowest(second)?,
             late: lowest(last)?,
-            allowed_growth: self.noise.saturating_add(log_growth),
+            allowed_growth: growth.noise.saturating_add(log_growth),
         })
     }
 

@@ -1,16 +1,21 @@
 //! Judges what a soak test observed.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
 use status::Code;
 
 use super::plan::Fault;
+use super::prometheus::{Alert, AlertSeverity};
 use super::resources::{RESOURCES, Sample};
 use crate::baker::LevelResult;
 
+/// The only page that the test deserves. It also shows that the rules were evaluated.
+const CONFLICT_ALERT: &str = "QuorateConflict";
+
 /// Returns whether the test itself causes a problem: it sends conflicting requests, and makes no
-/// backups.
+/// backup until the end.
 pub(super) const fn is_expected(code: Code, is_upgrading: bool) -> bool {
     matches!(code, Code::Conflict | Code::NoBackup)
         || (is_upgrading && matches!(code, Code::VersionsDiffer))
@@ -40,6 +45,9 @@ pub(super) struct Observations {
     /// Whether the healed cluster recorded its last signatures, which `auto` avoids for key files.
     pub(super) still_records_signatures: bool,
     pub(super) samples: Vec<Sample>,
+    pub(super) fired_alerts: BTreeSet<Alert>,
+    /// The alerts that were still pending or firing at the end.
+    pub(super) unresolved_alerts: BTreeSet<Alert>,
     /// What is wrong with the history.
     pub(super) violations: Vec<String>,
 }
@@ -79,6 +87,30 @@ impl Observations {
                 .iter()
                 .filter_map(|resource| resource.failure(&self.samples)),
         );
+        failures.extend(self.alert_failures());
+        failures
+    }
+
+    fn alert_failures(&self) -> Vec<String> {
+        let mut failures = Vec::new();
+        if !self
+            .fired_alerts
+            .iter()
+            .any(|alert| alert.name == CONFLICT_ALERT)
+        {
+            failures.push(format!(
+                "The conflicting requests never fired `{CONFLICT_ALERT}`"
+            ));
+        }
+
+        for Alert { name, severity } in &self.fired_alerts {
+            if *severity == AlertSeverity::Page && name != CONFLICT_ALERT {
+                failures.push(format!("`{name}` paged the operator"));
+            }
+        }
+        for Alert { name, .. } in &self.unresolved_alerts {
+            failures.push(format!("`{name}` did not resolve"));
+        }
         failures
     }
 }
@@ -96,10 +128,18 @@ mod tests {
     fn passes(change: impl FnOnce(&mut Observations)) -> bool {
         let mut run = Observations {
             refused_conflicts: 1,
+            fired_alerts: [alert(CONFLICT_ALERT, AlertSeverity::Page)].into(),
             ..Observations::default()
         };
         change(&mut run);
         run.failures().is_empty()
+    }
+
+    fn alert(name: &str, severity: AlertSeverity) -> Alert {
+        Alert {
+            name: name.to_owned(),
+            severity,
+        }
     }
 
     fn lost_levels(count: usize) -> Vec<LevelResult> {
@@ -153,6 +193,8 @@ mod tests {
             (FaultKind::Kill, 0),
             (FaultKind::PowerCut, 0),
             (FaultKind::Replacement, 0),
+            (FaultKind::FailedLink, 0),
+            (FaultKind::LowSpace, 0),
             (FaultKind::SlowLink, 1),
             (FaultKind::SlowDisk, 1),
             (FaultKind::Stalls, 1),
@@ -188,6 +230,17 @@ mod tests {
     }
 
     #[test]
+    fn only_conflicts_may_page_and_every_alert_must_resolve() {
+        let page = || [alert("QuorateNoLeader", AlertSeverity::Page)];
+        let ticket = || [alert("QuorateManyElections", AlertSeverity::Ticket)];
+
+        assert!(passes(|run| run.fired_alerts.extend(ticket())));
+        assert!(!passes(|run| run.fired_alerts.extend(page())));
+        assert!(!passes(|run| run.unresolved_alerts.extend(ticket())));
+        assert!(!passes(|run| run.fired_alerts.clear()));
+    }
+
+    #[test]
     fn versions_may_differ_only_during_the_upgrade() {
         assert!(is_expected(Code::VersionsDiffer, true));
         assert!(!is_expected(Code::VersionsDiffer, false));
@@ -215,9 +268,9 @@ mod tests {
     fn a_leak_fails_even_under_a_sawtooth() {
         let hour_passes = |usage| usage_passes(LONG_LIVED, 600, usage);
         assert!(!hour_passes(|level| [
-            level % 120 * 100 + level * 25,
+            0,
             40,
-            0
+            level % 120 * 100 + level * 25
         ]));
         assert!(!hour_passes(|level| [0, 40 + level / 40, 0]));
         assert!(!hour_passes(|level| [0, 40, level * 15]));
@@ -226,10 +279,17 @@ mod tests {
     #[test]
     fn the_log_does_not_excuse_growth_forever() {
         assert!(!usage_passes(LONG_LIVED, 28_800, |level| [
-            level * 4,
+            0,
             40,
-            0
+            level * 3
         ]));
+    }
+
+    #[test]
+    fn a_step_of_the_allocator_passes_but_a_memory_leak_fails() {
+        let hour_passes = |usage| usage_passes(LONG_LIVED, 600, usage);
+        assert!(hour_passes(|level| [12_000 + level / 400 * 6_000, 40, 0]));
+        assert!(!hour_passes(|level| [12_000 + level * 50, 40, 0]));
     }
 
     #[test]
