@@ -313,7 +313,8 @@ fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
     };
 
     let message = format!(
-        "{} {problem}: move it aside, then run `quorate key trust` for each threshold key",
+        "{} {problem}: move it aside, remove any revoked key from `signer.bakers`, then run \
+         `quorate key trust` for each threshold key",
         path.display()
     );
     Err(ExitError::new(Exit::Config, message))
