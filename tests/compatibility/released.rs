@@ -476,6 +476,8 @@ fn normalize_series(line: &str) -> String {
         let (label, value) = label.split_once('=').unwrap();
         match label {
             "baker" | "chain" | "key" | "le" | "peer" | "version" => format!("{label}=*"),
+            // These series exist only while their problems do.
+            _ if name == "quorate_problem_severity" => format!("{label}=*"),
             _ => format!("{label}={value}"),
         }
     });
