@@ -42,10 +42,9 @@ pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
 /// and usable. The reserve is released below `RESERVE_BYTES`, which leaves less than
 /// `FULL_BELOW_BYTES`, and is created only if at least `FULL_BELOW_BYTES` remain afterward.
 fn update_for(path: &Path, free: u64) -> DiskHealth {
-    let reserve = fs::metadata(path).ok();
-    let has_reserve = reserve.as_ref().is_some_and(|file| file.len() > 0);
-
-    // A power cut soon after its creation can leave the file empty or sparse, and so can a copy.
+    // A power cut soon after its creation can leave the file without its length or its blocks.
+    let reserve = fs::metadata(path).ok().filter(|file| file.len() > 0);
+    let has_reserve = reserve.is_some();
     let is_allocated = reserve.is_some_and(|file| file.blocks() >= RESERVE_BLOCKS);
     if !is_allocated && free >= FULL_BELOW_BYTES.saturating_add(RESERVE_BYTES) {
         create(path);
@@ -100,7 +99,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let new = dir.path().join("new");
         let emptied = dir.path().join("emptied");
-        fs::File::create(&emptied).unwrap();
+        let file = fs::File::create(&emptied).unwrap();
+        // Its blocks can survive without its length.
+        fallocate(file, FallocateFlags::KEEP_SIZE, 0, RESERVE_BYTES).ok();
 
         update_for(&new, ALMOST_FULL_BELOW_BYTES);
         update_for(&emptied, ALMOST_FULL_BELOW_BYTES);
