@@ -467,7 +467,7 @@ impl Soak<'_> {
         }
     }
 
-    /// Returns the unexpected problems that any node reports. Fails if a node has exited.
+    /// Returns the unexpected problems of the nodes and HAProxy. Fails if a node has exited.
     async fn problems(&mut self, is_upgrading: bool) -> Result<Vec<String>, ScenarioError> {
         let mut problems = BTreeSet::new();
         for machine in NODES {
@@ -481,7 +481,18 @@ impl Soak<'_> {
                 }
             }
         }
+
+        // This takes a while to return after an outage, and a failed link costs a level without it.
+        if !self.has_fast_failover()? {
+            problems.insert("fast failover is off".to_owned());
+        }
         Ok(problems.into_iter().collect())
+    }
+
+    fn has_fast_failover(&self) -> Result<bool, ScenarioError> {
+        let file = self.context.baker_host_directory().join("haproxy.cfg");
+        let config = fs::read_to_string(&file).map_err(ScenarioError::file(&file))?;
+        Ok(config.contains("acl has_nearby_standby nbsrv"))
     }
 
     fn count_quiet_levels(&mut self) {

@@ -18,8 +18,8 @@ const HEADING: &str = "## Soak test";
 const LEVELS: &str = "\
 A level is lost unless the baker receives all of its signatures within 5 s. The wait is the total
 time that the baker spent on one level's requests, and recovery is the time from clearing a fault
-until the nodes stopped reporting problems. For a joint power cut, only the levels that start once
-the machines are back count.";
+until the nodes stopped reporting problems and fast failover was on. For a joint power cut, only the
+levels that start once the machines are back count.";
 
 const USAGE: &str = "\
 Early and late usage are the lowest samples in the second and the last quarter of the run, on the
