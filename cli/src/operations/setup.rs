@@ -131,10 +131,9 @@ impl Setup {
             }
         } else {
             extra_backups = &self.backups;
-            let reports = machine.admin_client()?.keys().await?;
-            let placeholder = unfinished::find_placeholder(&reports);
-            let is_under_way = placeholder.is_some()
-                || unfinished::has_keys_left(machine, &status.member, &reports)?;
+            let placeholder = unfinished::find_placeholder(&machine.admin_client()?.keys().await?);
+            let is_under_way =
+                placeholder.is_some() || recovery_files::is_under_way(machine, status)?;
             if status.nodes.len() > 1 && !is_under_way {
                 // The peers are back, so any interrupted recovery is no longer needed.
                 recovery_files::archive(machine)?;

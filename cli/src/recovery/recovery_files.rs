@@ -8,8 +8,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use node::cluster::MemberSpec;
 use node::exit::ExitError;
 use raft_store::disk;
+use status::Status;
 
 use super::backups::{self, read_each};
 use crate::Result;
@@ -43,21 +45,32 @@ pub(crate) fn has_disk_export(machine: &Machine) -> Result<bool> {
     Ok(pending(machine)?.iter().any(|file| !is_backup(file)))
 }
 
-/// Records that `member` is about to enroll the keys in the stored files, if there are any.
-pub(crate) fn mark_started(machine: &Machine, member: &str) -> Result<()> {
+/// Records that the running node is about to enroll the keys in the stored files, if there are any.
+pub(crate) fn mark_started(machine: &Machine, status: &Status) -> Result<()> {
     if pending(machine)?.is_empty() {
         return Ok(());
     }
 
     let marker = machine.path_in_config_dir(DIR).join(STARTED);
-    disk::write_atomically(&marker, &[member.as_bytes()]).map_err(ExitError::io)
+    disk::write_atomically(&marker, &[own_fingerprint(status)?.as_bytes()]).map_err(ExitError::io)
 }
 
-/// Returns the member that has [started](mark_started) the recovery, if any.
+/// Returns whether the running node has started the recovery. A machine that has since joined another
+/// cluster runs a different node.
+pub(crate) fn is_under_way(machine: &Machine, status: &Status) -> Result<bool> {
+    Ok(started_by(machine)? == Some(own_fingerprint(status)?))
+}
+
+fn own_fingerprint(status: &Status) -> Result<String> {
+    let member: MemberSpec = status.member.parse()?;
+    Ok(member.fingerprint.to_string())
+}
+
+/// Returns the fingerprint of the node that has [started](mark_started) the recovery, if any.
 pub(super) fn started_by(machine: &Machine) -> Result<Option<String>> {
     let marker = machine.path_in_config_dir(DIR).join(STARTED);
     match fs::read_to_string(&marker) {
-        Ok(member) => Ok(Some(member)),
+        Ok(fingerprint) => Ok(Some(fingerprint)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(ExitError::io(disk::with_path_context(&marker, error))),
     }

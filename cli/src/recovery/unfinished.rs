@@ -56,16 +56,6 @@ pub(crate) fn find_placeholder(reports: &KeyReports) -> Option<PublicKeyHash> {
     })
 }
 
-/// Returns whether the local node, `member`, has started a guided recovery that has keys left to
-/// enroll. A machine that has since joined another cluster is a different member.
-pub(crate) fn has_keys_left(machine: &Machine, member: &str, reports: &KeyReports) -> Result<bool> {
-    if recovery_files::started_by(machine)?.as_deref() != Some(member) {
-        return Ok(false);
-    }
-    let keys = reserved_keys(&machine.config()?)?;
-    Ok(keys.iter().any(|key| reports.enrolled(*key).is_none()))
-}
-
 /// Returns the keys that a guided recovery on this machine must enroll itself.
 fn reserved_keys(config: &Config) -> Result<Vec<PublicKeyHash>> {
     let Some(config_file) = config.file.clone() else {

@@ -156,7 +156,8 @@ fn a_script_cannot_enroll_an_enabled_key_ahead_of_an_interrupted_recovery_r39() 
 
     // Attribute that recovery to this node.
     let member = site.json(3, "cluster status").unwrap()["member"].take();
-    site.write(3, "recovering/started", member.as_str().unwrap());
+    let (_address, fingerprint) = member.as_str().unwrap().split_once('#').unwrap();
+    site.write(3, "recovering/started", fingerprint);
 
     // The recovery still resumes once the cluster has more nodes and another key.
     let join = site.script(3, "invite --yes").unwrap();

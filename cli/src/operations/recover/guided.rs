@@ -324,7 +324,7 @@ async fn finish(
 ) -> Result<()> {
     let config = machine.config()?;
     let node = machine.admin_client()?;
-    recovery_files::mark_started(machine, &node.status().await?.member)?;
+    recovery_files::mark_started(machine, &node.status().await?)?;
     machine.bootstrap_single().await?;
     let first_levels = first_levels(octez_node).await?;
     restore(&config, &node, old, first_levels, clearance).await?;

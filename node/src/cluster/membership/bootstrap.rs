@@ -27,7 +27,7 @@ const FINGERPRINT_DIGITS: usize = 64;
 #[serde(try_from = "String", into = "String")]
 pub struct MemberSpec {
     address: Address,
-    fingerprint: Fingerprint,
+    pub fingerprint: Fingerprint,
 }
 
 /// Why a list of members can't form a cluster.
