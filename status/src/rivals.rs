@@ -141,9 +141,9 @@ impl Rival {
                  must not run, so switch it off and finish the recovery"
             }
             Verdict::Elsewhere => {
-                "On the baker host, run `quorate connect` with that address. To add this machine \
-                 to that cluster, run `quorate invite` there. But if you have replaced that cluster \
-                 in a recovery, do neither: shut down all of its nodes, and check again"
+                "The exception is a cluster that you have replaced in a recovery: shut down all of \
+                 its nodes, and check again. Otherwise, run `quorate connect` with that address on \
+                 the baker host. To add this machine to that cluster, run `quorate invite` there"
             }
             Verdict::Warn | Verdict::Page => {
                 "You can be slashed if both sign. If that node is yours, switch it off. \
