@@ -27,7 +27,12 @@ macro_rules! release {
 }
 
 /// Every version since `quorate connect` was introduced. These files must never change.
-const RELEASED: &[(&str, Templates)] = &[release!("0.7.0"), release!("0.8.0"), release!("0.9.0")];
+const RELEASED: &[(&str, Templates)] = &[
+    release!("0.7.0"),
+    release!("0.8.0"),
+    release!("0.9.0"),
+    release!("0.10.0"),
+];
 
 pub(super) fn all() -> impl Iterator<Item = &'static Templates> {
     let released = RELEASED.iter().map(|(_version, templates)| templates);
