@@ -159,19 +159,16 @@ fn a_script_cannot_enroll_an_enabled_key_ahead_of_an_interrupted_recovery_r39() 
     let (_address, fingerprint) = member.as_str().unwrap().split_once('#').unwrap();
     site.write(3, "recovering/started", fingerprint);
 
-    // The recovery still resumes once the cluster has more nodes and another key.
+    // Other nodes can't refuse the key, so the recovery must still resume afterward.
     let join = site.script(3, "invite --yes").unwrap();
     for machine in [4, 5] {
         site.script(machine, join.trim_start_matches("quorate "))
             .unwrap();
     }
-    site.script(3, "key enroll $CLIENT_KEY --yes").unwrap();
-    site.script(3, "key disable $CLIENT_HASH --yes").unwrap();
+    site.script(4, "key import --file key").unwrap();
+    site.script(4, "key enroll $BAKER --yes").unwrap();
     site.script(3, "recover --yes").unwrap();
-
-    let reports: KeyReports = serde_json::from_value(site.json(3, "key list").unwrap()).unwrap();
-    let recovered = reports.enrolled(site.expand("$BAKER").parse().unwrap());
-    assert_keeps_watermarks(&lost, recovered.unwrap());
+    assert_keeps_watermarks(&lost, &the_key(&site, 3));
 }
 
 #[test]
