@@ -43,6 +43,8 @@ release_scripts! {
     the_script_for_0_8_0: "0.8.0.sh" at "ee6df536",
     #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_0_9_0: "0.9.0.sh" at "44b1745f",
+    #[ignore = "in test-rest; needs Node.js and user namespaces"]
+    the_script_for_0_10_0: "0.10.0.sh" at "0b6f7d20",
 }
 
 #[test]
@@ -77,7 +79,7 @@ fn run_on_release(script: &str, commit: &str) {
 
 /// Runs a script, given by its path below `tests`, against `program`. The error is its output.
 fn run_script(script: &str, program: &Path) -> Result<(), String> {
-    for tool in ["curl", "ip", "node", "script"] {
+    for tool in ["curl", "ip", "node", "pkill", "script"] {
         test_kit::need(tool);
     }
     test_kit::require(

@@ -86,10 +86,16 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs earlier releases"]
 async fn an_upgrade_from_the_newest_release_can_be_rolled_back_under_load_r34() {
     let newest = rolling_upgrade_builds().pop().unwrap();
     upgrade_and_roll_back(&newest, 4).await;
+}
+
+#[tokio::test]
+#[ignore = "in test-rest; needs earlier releases"]
+async fn an_upgrade_from_0_9_0_can_be_rolled_back_under_load_r34() {
+    upgrade_and_roll_back(&release_build("44b1745f"), 4).await;
 }
 
 #[tokio::test]
