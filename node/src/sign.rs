@@ -365,7 +365,7 @@ impl SignPath {
         let key = context.request.key();
 
         // Local state is enough to let a request proceed, because the rules check it again when its
-        // log entry is applied.
+        // log entry is applied, or before it takes over an earlier attempt.
         let decision = self.evaluate(key, check.clone()).await;
         if !matches!(decision, PolicyDecision::Refused(_)) {
             return Ok(decision);
@@ -434,7 +434,7 @@ impl SignPath {
 
         // An earlier attempt may have timed out, but still be in progress. It may no longer need the
         // keystore, so this comes before the keystore check.
-        let earlier_attempt = self.overdue.take_over(context);
+        let earlier_attempt = self.overdue.take_over(&allowed, &self.replica, context);
         if let Some(decision) = self.forwarder.while_leading(earlier_attempt).await? {
             return Ok(self.reply_with(decision, context));
         }

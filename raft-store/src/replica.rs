@@ -28,7 +28,8 @@ use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
 use rules::NodeId;
 use rules::command::{
-    AUTO_MODE_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal,
+    AUTO_MODE_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Proposal,
+    Refusal,
 };
 use rules::mutant::{self, Mutant};
 use rules::policy::{AllowedConsensus, AllowedNonConsensus};
@@ -139,6 +140,28 @@ impl Replica {
             *signatures = mode;
         }
         grant::decide(allowed, ticket, committed).await
+    }
+
+    /// Returns whether the rules would now refuse a message that they have granted before. It applies
+    /// the entry to a copy of the state, so it needs no disk write and grants nothing.
+    ///
+    /// # Errors
+    /// Fails unless a quorum confirms that this node's state is current.
+    pub async fn would_refuse_retry(
+        &self,
+        allowed: &AllowedConsensus,
+        deadline: Instant,
+    ) -> Result<bool, CommitError> {
+        self.read_barrier(deadline).await?;
+
+        // The time and the proposed mode matter only for a message above the high watermark.
+        let proposal = Proposal {
+            at_s: 0,
+            action: self.advance_action(allowed, SignatureMode::Recorded),
+        };
+        let mut state = self.state().with_only_key(allowed.key().hash());
+        let outcome = rules::apply(&mut state, &proposal);
+        Ok(matches!(outcome, ApplyOutcome::Refused(_)))
     }
 
     /// Builds the entry for a consensus message. It identifies the baker only if the applied state

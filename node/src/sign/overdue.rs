@@ -3,16 +3,18 @@
 //! A request can time out while its signature is queued for the CPU, a keystore or a slow disk.
 //! Starting over would add the same work to that queue, and make the following requests late too.
 //!
-//! **Invariant:** only an identical request can take over an attempt, and only while the attempt is
-//! in progress. The result is therefore what the baker would have received by waiting longer.
+//! **Invariant:** only an identical request can take over an attempt, only while the attempt is in
+//! progress, and only if the rules accept that request when it arrives. The result is therefore what
+//! the baker would have received by waiting longer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::replica::{CommitError, ReleaseDecision};
+use raft_store::replica::{CommitError, ReleaseDecision, Replica};
 use raft_store::types::EntryId;
 use rules::mutant::{self, Mutant};
+use rules::policy::AllowedConsensus;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -82,10 +84,12 @@ impl OverdueAttempts {
         Ok(decision)
     }
 
-    /// Waits for an overdue attempt at this request. Returns `None` if there is none, if it fails, or
-    /// if a later retry receives its decision.
+    /// Waits for an overdue attempt at this request. Returns `None` if there is none, if the rules now
+    /// refuse the request, if the attempt fails, or if a later retry receives its decision.
     pub(super) async fn take_over(
         &self,
+        allowed: &AllowedConsensus,
+        replica: &Replica,
         context: &mut RequestContext<'_>,
     ) -> Result<Option<ReleaseDecision>, CommitError> {
         if mutant::active(Mutant::RetryStartsOver) {
@@ -94,6 +98,15 @@ impl OverdueAttempts {
         let Some((granted, decision)) = self.claim(context.request) else {
             return Ok(None);
         };
+
+        // The key may have been disabled or its watermark raised since the grant (R25). We claim the
+        // attempt first, because it could end during this check.
+        if replica
+            .would_refuse_retry(allowed, context.deadline)
+            .await?
+        {
+            return Ok(None);
+        }
 
         context.entry = Some(granted);
         match timeout_at(context.deadline, decision).await {

@@ -1,5 +1,7 @@
 //! Tests the retries of a request that times out while it waits for its signature.
 
+use tezos::authentication::authentication_message;
+use tezos::{ChainId, Level, SecretKey};
 use tokio::time::sleep;
 
 use super::*;
@@ -17,7 +19,11 @@ async fn time_out(world: &World, signer: &TestSigner) {
 
 /// Retries that request through a follower, and lets the signer continue once it has arrived.
 async fn retry_and_resume(world: &World, signer: &TestSigner) -> Reply {
-    let retry = world.sign(world.follower().await, signer, attestation(10, 1));
+    retry_on_and_resume(world, world.follower().await, signer).await
+}
+
+async fn retry_on_and_resume(world: &World, node: NodeId, signer: &TestSigner) -> Reply {
+    let retry = world.sign(node, signer, attestation(10, 1));
     let resume = async {
         sleep(MOMENT).await;
         signer.resume();
@@ -81,4 +87,75 @@ async fn a_retry_starts_over_if_the_earlier_attempt_fails() {
         "{reply:?}"
     );
     assert_eq!(signer.signed(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_is_refused_once_an_operator_has_stopped_the_message_r25() {
+    for should_disable in [true, false] {
+        let (world, signer) = start_cluster(3, Curve::Ed25519).await;
+        time_out(&world, &signer).await;
+
+        let key = signer.key().hash();
+        let command = if should_disable {
+            OperatorCommand::Disable { key, generation: 1 }
+        } else {
+            OperatorCommand::RaiseWatermark {
+                key,
+                generation: 1,
+                chain: ChainId::MAINNET,
+                kind: None,
+                level: Level::new(10).unwrap(),
+            }
+        };
+        world.command(command).await;
+
+        let reply = retry_and_resume(&world, &signer).await;
+        if should_disable {
+            assert_eq!(refusal(&reply), Refusal::Disabled);
+        } else {
+            assert!(matches!(refusal(&reply), Refusal::BelowWatermark { .. }));
+        }
+    }
+}
+
+/// The other nodes could have disabled the key in the meantime.
+#[tokio::test(start_paused = true)]
+async fn an_isolated_leader_lets_no_retry_take_over_r25() {
+    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
+    time_out(&world, &signer).await;
+    let leader = world.leader().await;
+    world.cut(leader);
+
+    let reply = retry_on_and_resume(&world, leader, &signer).await;
+    assert!(matches!(reply, Reply::Failed(_)), "{reply:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_is_refused_once_a_redundant_baker_has_moved_on_r36() {
+    let signer = TestSigner::deterministic(Curve::Ed25519);
+    let [first, second] = [(); 2].map(|()| SecretKey::generate(Curve::Ed25519).unwrap());
+    let world = World::start(1, &[signer.shared()]).await;
+    let mut enrollment = world::enrollment(&signer.key(), SignatureMode::Auto);
+    enrollment.policy.authorized_keys =
+        vec![first.public_key().clone(), second.public_key().clone()];
+    let enroll = OperatorCommand::Enroll(Box::new(enrollment));
+    world.command(enroll).await;
+
+    let request_vote = |baker: &SecretKey, kind, round| {
+        let request = sign_request(&signer.key(), vote(kind, 10, round, 1));
+        let SignerRequest::Sign(mut request) = request else {
+            panic!()
+        };
+        let message = authentication_message(&request.key, &request.bytes);
+        request.authentication = Some(baker.sign(&message).to_string());
+        world.send(NodeId(1), SignerRequest::Sign(request))
+    };
+
+    signer.hang().await;
+    request_vote(&first, Kind::Attestation, 0).await;
+    request_vote(&first, Kind::Preattestation, 1).await;
+    request_vote(&second, Kind::Preattestation, 1).await;
+
+    let reply = request_vote(&first, Kind::Attestation, 0).await;
+    assert!(matches!(refusal(&reply), Refusal::OtherBaker { .. }));
 }
