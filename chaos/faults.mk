@@ -53,7 +53,7 @@ chaos-many:
 	@$(TARGET)/release/quorate-chaos sim --theme bakers --count 1000 --threads $$(nproc)
 	@$(TARGET)/release/quorate-chaos sim --theme devices --count 500 --threads $$(nproc)
 	@$(TARGET)/release/quorate-chaos sim --theme combined --count 5000 --threads $$(nproc)
-	@$(TARGET)/release/quorate-chaos sim --theme slow --count 1000 --threads $$(nproc)
+	@$(TARGET)/release/quorate-chaos sim --theme slow --count 1000 --threads $$(nproc) --coverage
 
 chaos-traitor:
 	@deploy/prerequisites.sh build
