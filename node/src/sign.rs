@@ -365,7 +365,7 @@ impl SignPath {
         let key = context.request.key();
 
         // Local state is enough to let a request proceed, because the rules check it again when its
-        // log entry is applied, or before it takes over an earlier attempt.
+        // log entry is applied, or before the request takes over an earlier attempt.
         let decision = self.evaluate(key, check.clone()).await;
         if !matches!(decision, PolicyDecision::Refused(_)) {
             return Ok(decision);

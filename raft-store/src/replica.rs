@@ -143,7 +143,8 @@ impl Replica {
     }
 
     /// Returns whether the rules would now refuse a message that they have granted before. It applies
-    /// the entry to a copy of the state, so it needs no disk write and grants nothing.
+    /// the entry to a copy of the state, so it needs no disk write and grants nothing. It doesn't
+    /// record who receives the message either, so the retry must come from the same baker.
     ///
     /// # Errors
     /// Fails unless a quorum confirms that this node's state is current.

@@ -123,8 +123,8 @@ impl Replica {
     /// Waits until a quorum has confirmed this node's leadership, and the node has applied
     /// everything that was committed before the call.
     ///
-    /// A refusal based on the local state must be checked again after this barrier, because that
-    /// state could have been stale. A grant needs no barrier, since it comes from a commit.
+    /// Any final decision that rests on the local state must follow this barrier, because that
+    /// state could be stale. A grant needs no barrier, since it comes from a commit.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), CommitError> {
         let barrier = async {
             loop {

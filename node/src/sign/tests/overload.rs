@@ -131,7 +131,7 @@ async fn an_isolated_leader_lets_no_retry_take_over_r25() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_is_refused_once_a_redundant_baker_has_moved_on_r36() {
+async fn a_retry_is_refused_once_a_redundant_baker_has_moved_on_r47() {
     let signer = TestSigner::deterministic(Curve::Ed25519);
     let [first, second] = [(); 2].map(|()| SecretKey::generate(Curve::Ed25519).unwrap());
     let world = World::start(1, &[signer.shared()]).await;
