@@ -142,27 +142,39 @@ impl Replica {
         grant::decide(allowed, ticket, committed).await
     }
 
-    /// Returns whether the rules would now refuse a message that they have granted before. It applies
-    /// the entry to a copy of the state, so it needs no disk write and grants nothing. It doesn't
-    /// record who receives the message either, so the retry must come from the same baker.
+    /// Returns whether the rules would now refuse a message that they have granted before. This
+    /// grants nothing and doesn't record who receives the message, so the retry must come from the
+    /// same baker.
     ///
     /// # Errors
-    /// Fails unless a quorum confirms that this node's state is current.
+    /// Fails if the signature won't be recorded, and no quorum confirms that our state is current.
     pub async fn would_refuse_retry(
         &self,
         allowed: &AllowedConsensus,
         deadline: Instant,
     ) -> Result<bool, CommitError> {
-        self.read_barrier(deadline).await?;
+        let mut outcome = self.dry_run_retry(allowed);
 
+        // Our state could be stale. The rules also check a recorded signature's own entry, so we
+        // spare it the barrier, which waits for the followers' disks and could cost the level.
+        if let ApplyOutcome::Granted { signatures, .. } = outcome
+            && signatures != SignatureMode::Recorded
+        {
+            self.read_barrier(deadline).await?;
+            outcome = self.dry_run_retry(allowed);
+        }
+        Ok(matches!(outcome, ApplyOutcome::Refused(_)))
+    }
+
+    /// Applies a retry's entry to a copy of the local state.
+    fn dry_run_retry(&self, allowed: &AllowedConsensus) -> ApplyOutcome {
         // The time and the proposed mode matter only for a message above the high watermark.
         let proposal = Proposal {
             at_s: 0,
             action: self.advance_action(allowed, SignatureMode::Recorded),
         };
         let mut state = self.state().with_only_key(allowed.key().hash());
-        let outcome = rules::apply(&mut state, &proposal);
-        Ok(matches!(outcome, ApplyOutcome::Refused(_)))
+        rules::apply(&mut state, &proposal)
     }
 
     /// Builds the entry for a consensus message. It identifies the baker only if the applied state

@@ -4,7 +4,7 @@
 //! Starting over would add the same work to that queue, and make the following requests late too.
 //!
 //! **Invariant:** only an identical request can take over an attempt, only while the attempt is in
-//! progress, and only if the rules accept that request when it arrives. The result is therefore what
+//! progress, and only if the rules accept it in this node's state. The result is therefore what
 //! the baker would have received by waiting longer.
 
 use std::collections::BTreeMap;

@@ -121,13 +121,17 @@ async fn a_retry_is_refused_once_an_operator_has_stopped_the_message_r25() {
 /// The other nodes could have disabled the key in the meantime.
 #[tokio::test(start_paused = true)]
 async fn an_isolated_leader_lets_no_retry_take_over_r25() {
-    let (world, signer) = start_cluster(3, Curve::Ed25519).await;
-    time_out(&world, &signer).await;
-    let leader = world.leader().await;
-    world.cut(leader);
+    for mode in [SignatureMode::Auto, SignatureMode::Recorded] {
+        let signer = TestSigner::deterministic(Curve::Ed25519);
+        let world = World::start(3, &[signer.shared()]).await;
+        world.enroll(&signer.key(), mode).await;
+        time_out(&world, &signer).await;
+        let leader = world.leader().await;
+        world.cut(leader);
 
-    let reply = retry_on_and_resume(&world, leader, &signer).await;
-    assert!(matches!(reply, Reply::Failed(_)), "{reply:?}");
+        let reply = retry_on_and_resume(&world, leader, &signer).await;
+        assert!(matches!(reply, Reply::Failed(_)), "{reply:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
