@@ -1,10 +1,13 @@
-//! Keeps a node's processes from loading a module while a [ceremony](crate::parent::Ceremony) is
-//! changing its token.
+//! Keeps a node's processes from loading a module, or polling an empty token, while a
+//! [ceremony](crate::parent::Ceremony) is changing the token.
 //!
 //! A TPM is unresponsive while it generates a key, which makes the node restart its module process.
 //! In `C_Initialize`, tpm2-pkcs11 1.9 then waits for the TPM while holding a read lock on its
 //! SQLite database. That library never waits for a lock, so the ceremony fails to store its key,
 //! and a retry would fail in the same way.
+//!
+//! With SoftHSM, reading a key that another process is still creating can reset its attributes. The
+//! ceremony then finds the key unprotected, destroys it and fails.
 //!
 //! Safety doesn't depend on this lock, so a process that can't acquire it continues without it.
 
@@ -42,7 +45,7 @@ impl ModuleLock {
         !self.try_lock(File::try_lock_shared)
     }
 
-    /// Acquires the lock for loading the module, which several processes can do at once.
+    /// Acquires the lock for loading or polling, which several processes can do at once.
     pub(super) async fn lock_shared(self) -> Self {
         self.wait(File::try_lock_shared).await
     }
