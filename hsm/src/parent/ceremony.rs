@@ -404,7 +404,7 @@ impl Ceremony {
         self.call_exclusively(HsmRequest::Discard { id }, &[]).await
     }
 
-    /// Sends a request while keeping the node's other processes from loading the module.
+    /// Sends a request while holding the [`ModuleLock`] exclusively.
     async fn call_exclusively<T: DeserializeOwned>(
         &self,
         request: HsmRequest,

@@ -35,8 +35,8 @@ pub trait PinStore: Debug + Send + Sync {
     /// Fails if the lock is unusable, in which case no login is attempted.
     fn lock_login(&self, token: &Token) -> Result<LoginLock, String>;
 
-    /// Opens the lock file that keeps a module from being loaded while it is creating a key. With
-    /// `None`, processes don't wait for each other.
+    /// Opens the lock file that keeps a module from being loaded or polled while it is creating a
+    /// key. With `None`, processes don't wait for each other.
     fn module_lock(&self, _module: &Path) -> Option<File> {
         None
     }
