@@ -67,10 +67,9 @@ impl Concurrency {
         let idle = count(Load::Idles);
 
         waiting.iter().position(|test| match test.load {
+            _ if would_starve(test) => false,
             Load::Last => running.is_empty() && waiting.len() == 1,
-            Load::Computes => {
-                active < self.active && computing < self.computing && !would_starve(test)
-            }
+            Load::Computes => active < self.active && computing < self.computing,
             Load::Waits => active < self.active,
             // Idle tests alone would leave the cores unused.
             Load::Idles => idle < self.active,
@@ -161,6 +160,27 @@ mod tests {
 
     fn failed(name: &str, reason: &str) -> (String, Outcome) {
         (name.to_owned(), Outcome::Failed(reason.to_owned()))
+    }
+
+    #[test]
+    fn a_test_that_needs_cpu_time_waits_until_few_others_are_running() {
+        let dir = tempfile::tempdir().unwrap();
+        let concurrency = Concurrency::new(2, None);
+        let running: Vec<_> = (0..concurrency.uncrowded)
+            .map(|index| {
+                let log = dir.path().join(format!("{index}.log"));
+                shell("other", "sleep 60", dir.path()).start(&log).unwrap()
+            })
+            .collect();
+
+        for load in [Load::Computes, Load::Waits, Load::Idles] {
+            let mut test = shell("scenarios::run::example", "true", dir.path());
+            test.load = load;
+            let waiting = [test];
+
+            assert_eq!(concurrency.next(&waiting, &running), None, "{load:?}");
+            assert_eq!(concurrency.next(&waiting, &running[1..]), Some(0));
+        }
     }
 
     #[tokio::test]
