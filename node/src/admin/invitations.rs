@@ -408,18 +408,33 @@ impl OperatorService for Admin {
                 .map_err(|error| Refusal::Unreachable {
                     unreachable: error.to_string(),
                 })?;
-            // The operator confirms nodes by address, so verify that the node at this address holds
-            // the key that the request claims.
-            if fingerprint.is_some() && fetch_fingerprint(address).await != *fingerprint {
-                return Err(Refusal::Text(format!(
-                    "a different node is listening at {address}; correct peers.address in \
-                     node.toml"
-                )));
+            if let Some(claimed) = fingerprint {
+                let found = fetch_fingerprint(address).await;
+                check_identity(address, *claimed, found).map_err(Refusal::Text)?;
             }
 
             self.handle_join_request(&code, applicant)
                 .map_err(Refusal::Text)
         })
+    }
+}
+
+/// The operator confirms nodes by address, so the node at `address` must hold the key that the
+/// request claims.
+fn check_identity(
+    address: &str,
+    claimed: Fingerprint,
+    found: Option<Fingerprint>,
+) -> Result<(), String> {
+    match found {
+        Some(found) if found == claimed => Ok(()),
+        Some(_) => Err(format!(
+            "a different node is listening at {address}; correct peers.address in node.toml"
+        )),
+        None => Err(format!(
+            "the inviting node could not complete a TLS handshake with {address}; check that \
+             peers.address in node.toml is this node's peer port, and try again"
+        )),
     }
 }
 
@@ -454,5 +469,23 @@ pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
         admin
             .replace_invitation(Some(&invitation), Some(finished))
             .ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_probe_is_refused_without_blaming_a_different_node() {
+        let claimed = Fingerprint([1; 32]);
+        let check = |found| check_identity("10.0.0.2:7101", claimed, found);
+        assert_eq!(check(Some(claimed)), Ok(()));
+
+        let error = check(Some(Fingerprint([2; 32]))).unwrap_err();
+        assert!(error.contains("a different node"), "{error}");
+
+        let error = check(None).unwrap_err();
+        assert!(error.contains("TLS handshake"), "{error}");
     }
 }

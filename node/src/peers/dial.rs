@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -18,6 +18,10 @@ use super::connection::set_socket_options;
 use super::resolver::{Resolver, connect_timed_out};
 use super::tls::HANDSHAKE_TIMEOUT;
 use super::transport::PACKET_MAX;
+
+/// Long enough for a busy node's stalled handshakes to time out and free their slots.
+pub(super) const RETRY_PERIOD: Duration = HANDSHAKE_TIMEOUT.saturating_mul(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Connects to the node that `resolver` names, and records each address that it tries in `dialed`.
 ///
@@ -39,6 +43,35 @@ pub(super) async fn connect(
     timeout(HANDSHAKE_TIMEOUT, handshake(tls, tcp))
         .await
         .map_err(|_elapsed| connect_timed_out())?
+}
+
+/// Repeats a connection attempt for up to `period`, as long as the other end drops the connection.
+///
+/// A node does that while it has too many handshakes in progress. A caller that tried only once
+/// could mistake it for an absent or different node.
+pub(super) async fn retry_if_dropped<F>(
+    period: Duration,
+    mut attempt: impl FnMut() -> F,
+) -> F::Output
+where
+    F: Future<Output = io::Result<TlsStream<TcpStream>>>,
+{
+    let started = Instant::now();
+    loop {
+        match attempt().await {
+            Err(error) if was_dropped(&error) && started.elapsed() < period => {
+                sleep(RETRY_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn was_dropped(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+    )
 }
 
 pub(super) async fn handshake(

@@ -53,7 +53,19 @@ pub async fn send_join_request(
     code: &InvitationCode,
     request: &JoinRequest,
 ) -> io::Result<Result<JoinResponse, Refusal>> {
-    let mut stream = connect(tcp).await?;
+    // Retry only the handshake. Later on, a closed connection is how the inviter rejects a code.
+    let inviter = tcp.peer_addr()?;
+    let mut unused = Some(tcp);
+    let attempt = || {
+        let tcp = unused.take();
+        async move {
+            match tcp {
+                Some(tcp) => connect(tcp).await,
+                None => connect(TcpStream::connect(inviter).await?).await,
+            }
+        }
+    };
+    let mut stream = dial::retry_if_dropped(dial::RETRY_PERIOD, attempt).await?;
 
     let challenges = Challenges::export(stream.get_ref().1)?;
     send_proof(&mut stream, code, challenges.joiner).await?;
@@ -176,6 +188,30 @@ mod tests {
         let tls = TlsAcceptor::from(Arc::new(join_server_config(&key).unwrap()));
         tokio::spawn(async move { work(tls.accept(listener.accept().await?.0).await?).await });
         tcp
+    }
+
+    #[tokio::test]
+    async fn a_request_reaches_an_inviter_that_drops_the_first_connection() {
+        let code = InvitationCode::random().unwrap();
+        let operator = Arc::new(code.clone());
+        let key = OwnKey::new(&NodeKey::generate().unwrap()).unwrap();
+        let tls = TlsAcceptor::from(Arc::new(join_server_config(&key).unwrap()));
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            drop(listener.accept().await?);
+            let (tcp, _) = listener.accept().await?;
+            serve(tls.accept(tcp).await?, operator).await
+        });
+
+        let tcp = TcpStream::connect(address).await.unwrap();
+        let request = JoinRequest::Ask {
+            address: Default::default(),
+            name: None,
+        };
+        let response = send_join_request(tcp, &code, &request).await.unwrap();
+        assert!(matches!(response, Err(Refusal::Text(text)) if text == "heard"));
     }
 
     #[tokio::test]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::addresses::Addresses;
 use super::connection::Connection;
 use super::diagnosis::{OTHER_VERSION, is_other_version};
-use super::dial::connect;
+use super::dial::{RETRY_PERIOD, connect, retry_if_dropped};
 use super::resolver::Resolver;
 use super::tls::{OwnKey, discovery_client_config, peer_fingerprint, unpinned_client_config};
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
@@ -25,6 +25,8 @@ const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
     pub(super) connect: Duration,
+    /// How long to keep trying if the node drops the connection.
+    pub(super) retry: Duration,
     pub(super) response: Duration,
 }
 
@@ -41,7 +43,9 @@ pub(super) async fn call(
 
     // Record the dialed address in a throwaway set. In the node's own set, it would give a stranger
     // access to the connection slots that are reserved for members.
-    let stream = match connect(config, &resolver, &Addresses::default(), timeouts.connect).await {
+    let dialed = Addresses::default();
+    let attempt = || connect(Arc::clone(&config), &resolver, &dialed, timeouts.connect);
+    let stream = match retry_if_dropped(timeouts.retry, attempt).await {
         Ok(stream) => stream,
         // A node that predates the discovery protocol can still be identified by its key.
         Err(error) if is_other_version(&error) => {
@@ -76,6 +80,7 @@ pub async fn call_anonymously(
     };
     let timeouts = Timeouts {
         connect: ONE_OFF_TIMEOUT,
+        retry: RETRY_PERIOD,
         response: ONE_OFF_TIMEOUT,
     };
 
@@ -87,11 +92,11 @@ pub async fn fetch_fingerprint(address: &str) -> Option<Fingerprint> {
     let own_key = throwaway_key()?;
     let config = Arc::new(unpinned_client_config(&own_key).ok()?);
     let resolver = Resolver::shared(address).ok()?;
+    let dialed = Addresses::default();
 
     // The server will reject our key, but in TLS 1.3 our side of the handshake completes first.
-    let stream = connect(config, &resolver, &Addresses::default(), ONE_OFF_TIMEOUT)
-        .await
-        .ok()?;
+    let attempt = || connect(Arc::clone(&config), &resolver, &dialed, ONE_OFF_TIMEOUT);
+    let stream = retry_if_dropped(RETRY_PERIOD, attempt).await.ok()?;
     let (_, tls) = stream.get_ref();
     peer_fingerprint(tls)
 }

@@ -37,6 +37,7 @@ use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, R
 
 mod dns;
 mod keys;
+mod probe;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const BOOT: Boot = Boot {

@@ -101,6 +101,8 @@ impl Transport for TlsTransport {
     ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>> {
         let timeouts = Timeouts {
             connect: DISCOVERY_CONNECT_TIMEOUT,
+            // Discovery repeats its probes on its own schedule.
+            retry: Duration::ZERO,
             response: timeout,
         };
         Box::pin(probe::call(&self.key, address, request, timeouts))
