@@ -433,7 +433,7 @@ fn check_identity(
         )),
         None => Err(format!(
             "the inviting node could not complete a TLS handshake with {address}; check that \
-             peers.address in node.toml is this node's peer port, and try again"
+             peers.address in this machine's node.toml leads to peers.listen, and try again"
         )),
     }
 }

@@ -48,7 +48,8 @@ pub(super) async fn connect(
 /// Repeats a connection attempt for up to `period`, as long as the other end drops the connection.
 ///
 /// A node does that while it has too many handshakes in progress. A caller that tried only once
-/// could mistake it for an absent or different node.
+/// could mistake it for an absent or different node. If the time runs out, the error kind is
+/// `ResourceBusy`.
 pub(super) async fn retry_if_dropped<F>(
     period: Duration,
     mut attempt: impl FnMut() -> F,
@@ -59,7 +60,10 @@ where
     let started = Instant::now();
     loop {
         match attempt().await {
-            Err(error) if was_dropped(&error) && started.elapsed() < period => {
+            Err(error) if was_dropped(&error) => {
+                if started.elapsed() >= period {
+                    return Err(io::Error::new(io::ErrorKind::ResourceBusy, error));
+                }
                 sleep(RETRY_INTERVAL).await;
             }
             result => return result,

@@ -47,7 +47,8 @@ pub(crate) type SharedOperatorService = Arc<OnceLock<Weak<dyn OperatorService>>>
 ///
 /// # Errors
 /// Fails if the connection breaks or the other end doesn't know `code`. The error kind is
-/// `InvalidInput` if the response is malformed.
+/// `InvalidInput` if the response is malformed, and `ResourceBusy` if the other end kept dropping
+/// the connection before it could check the code.
 pub async fn send_join_request(
     tcp: TcpStream,
     code: &InvitationCode,

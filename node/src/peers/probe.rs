@@ -19,7 +19,7 @@ use super::resolver::Resolver;
 use super::tls::{OwnKey, discovery_client_config, peer_fingerprint, unpinned_client_config};
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 
-/// How long a probe that won't be repeated waits for a TCP connection, and then for a response.
+/// How long a one-off probe waits for a TCP connection, and then for a response.
 const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]

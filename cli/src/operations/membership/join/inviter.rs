@@ -112,6 +112,13 @@ impl InviterClient {
             );
         }
 
+        if error.kind() == io::ErrorKind::ResourceBusy {
+            return format!(
+                "{inviter} kept closing the connection, and may be busy. Check the address, and \
+                 try again."
+            );
+        }
+
         if fetch_fingerprint(&self.address).await.is_none() {
             return format!(
                 "{} is not a Quorate peer port (usually {PEERS_PORT}).\n\
@@ -142,5 +149,27 @@ mod tests {
     fn an_omitted_code_is_reported_as_missing() {
         let error = InviterClient::parse("10.0.0.1 ").map(drop).unwrap_err();
         assert!(error.message.contains("code is missing"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_inviter_that_drops_every_connection_is_reported_as_busy() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let inviter = InviterClient {
+            address: listener.local_addr().unwrap().into(),
+            code: InvitationCode::random().unwrap(),
+        };
+        tokio::spawn(async move {
+            loop {
+                drop(listener.accept().await.unwrap());
+            }
+        });
+
+        let request = JoinRequest::Ask {
+            address: Address::default(),
+            name: None,
+        };
+        let result = inviter.send(&Address::default(), request).await;
+        let error = result.map(drop).unwrap_err();
+        assert!(error.message.contains("may be busy"), "{error}");
     }
 }
