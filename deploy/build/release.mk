@@ -5,7 +5,7 @@ RELEASED := tests/released/$(VERSION)
 
 # A running cluster can be upgraded from these commits: the oldest supported version, and recent releases. CHANGELOG.md names the first one,
 # because the nodes of older versions must all stop for the upgrade.
-UPGRADES_FROM := 4fcf674 31c1fa0 9c812f83 ee6df536 44b1745f bfff1c20
+UPGRADES_FROM := 4fcf674 31c1fa0 9c812f83 ee6df536 44b1745f d9cce2d9
 # `make test-all` compiles these commits, and runs each against its script in tests/invocations.
 RELEASES := 5d0fd31 $(UPGRADES_FROM)
 # CI would take longer with every release, so it compiles only the oldest, and 0.8.0 and 0.9.0 for the tests of safety stops.

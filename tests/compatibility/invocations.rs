@@ -44,7 +44,7 @@ release_scripts! {
     #[ignore = "in test-rest; needs Node.js and user namespaces"]
     the_script_for_0_9_0: "0.9.0.sh" at "44b1745f",
     #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_0_10_0: "0.10.0.sh" at "bfff1c20",
+    the_script_for_0_10_0: "0.10.0.sh" at "d9cce2d9",
 }
 
 #[test]
