@@ -1,7 +1,8 @@
 //! The baker host's side of a cluster: its load balancer, its wallets, and what it remembers about
 //! both.
 //!
-//! `choice`, `trust` and `evidence` each own one decision, and perform no I/O.
+//! `choice`, `trust`, `evidence`, `server_order` and `nearby_standby` each own one decision, and
+//! perform no I/O. The last two are public because the simulator's load balancer uses them.
 
 pub(crate) mod addresses;
 pub(crate) mod choice;
@@ -15,10 +16,12 @@ pub(crate) mod haproxy_unit;
 pub(crate) mod health;
 pub(crate) mod instances;
 pub(crate) mod inventory;
+pub mod nearby_standby;
 pub(crate) mod needed_keys;
 pub(crate) mod nodes;
 pub(crate) mod record;
 pub(crate) mod reload;
+pub mod server_order;
 pub(crate) mod services;
 pub(crate) mod slot;
 mod templates;

@@ -4,16 +4,14 @@
 //! on this one. Some modules are public only so that the end-to-end and fault tests can use them.
 
 mod activation;
-mod baker_host;
+pub mod baker_host;
 pub mod commands;
 pub mod dev;
 pub mod keys_file;
 pub mod local;
 pub mod migrate;
-pub mod nearby_standby;
 mod operations;
 pub mod recovery;
-pub mod server_order;
 pub mod ui;
 
 /// A result whose error carries the message and exit code of a failed command.

@@ -6,14 +6,12 @@ use std::fs;
 use crate::source::{Module, ModulePath, modules, root};
 
 /// A top-level module can import only those after it.
-const CLI_LAYERS: [&str; 12] = [
+const CLI_LAYERS: [&str; 10] = [
     "commands",
     "operations",
     "dev",
     "activation",
     "baker_host",
-    "server_order",
-    "nearby_standby",
     "keys_file",
     "recovery",
     "local",

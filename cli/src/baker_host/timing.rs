@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::addresses::resolve;
 use super::record::Node;
-use crate::server_order::PROBE_INTERVAL;
+use super::server_order::PROBE_INTERVAL;
 
 const REQUEST: &[u8] =
     b"GET /authorized_keys HTTP/1.1\r\nHost: quorate\r\nConnection: close\r\n\r\n";

@@ -6,8 +6,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cli::nearby_standby::StandbyWatch;
-use cli::server_order::{PROBE_INTERVAL, ServerOrder};
+use cli::baker_host::nearby_standby::StandbyWatch;
+use cli::baker_host::server_order::{PROBE_INTERVAL, ServerOrder};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;

@@ -12,6 +12,7 @@ use crate::baker_host::choice::{Candidate, Choice, ClusterProfile, choose};
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::inventory::HostInventory;
+use crate::baker_host::nearby_standby::{self, has_nearby_standby};
 use crate::baker_host::nodes::NoRoster;
 use crate::baker_host::record::{ConnectionRecord, Node};
 use crate::baker_host::slot::ConnectionSlot;
@@ -19,7 +20,6 @@ use crate::baker_host::{addresses, nodes, services};
 use crate::local::machine::Machine;
 use crate::local::old_signer::active_signers;
 use crate::local::wallets::Wallet;
-use crate::nearby_standby::{self, has_nearby_standby};
 use crate::ui::{Progress, Prompt, output};
 
 /// How many ports to try, starting at the default one.

@@ -19,13 +19,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use crate::Result;
 use crate::baker_host::connection::{Connection, WriteLock};
 use crate::baker_host::generated::GeneratedConfig;
+use crate::baker_host::nearby_standby::{self, StandbyWatch};
 use crate::baker_host::record::{ConnectionRecord, Node};
+use crate::baker_host::server_order::{PROBE_INTERVAL, ServerOrder};
 use crate::baker_host::slot::ConnectionSlot;
 use crate::baker_host::timing::Prober;
 use crate::baker_host::{addresses, nodes, reload, services, trust};
 use crate::local::machine::Machine;
-use crate::nearby_standby::{self, StandbyWatch};
-use crate::server_order::{PROBE_INTERVAL, ServerOrder};
 use crate::ui::output::note;
 
 /// The longest pause between rounds. Each list vouches for the next one, so we must see every
