@@ -57,11 +57,7 @@ fn diagnose(error: &reqwest::Error) -> String {
         return format!("{stage} timed out");
     }
 
-    let mut root: &(dyn Error + 'static) = error;
-    while let Some(cause) = root.source() {
-        root = cause;
-    }
-
+    let root = root_cause(error);
     match root.downcast_ref::<io::Error>().map(io::Error::kind) {
         // Unlike the error itself, its kind is displayed without "(os error N)".
         Some(
@@ -72,6 +68,16 @@ fn diagnose(error: &reqwest::Error) -> String {
         ) => kind.to_string(),
         _ => root.to_string(),
     }
+}
+
+/// Returns the last error in the chain of causes.
+#[must_use]
+pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause
 }
 
 fn with_causes(error: &(dyn Error + 'static)) -> String {

@@ -3,7 +3,7 @@
 //! Unless it says otherwise, no function returns after a failed fsync: see [`exit_on_io_error`].
 
 pub mod durability;
-mod mount;
+pub mod mount;
 
 use std::{
     fs::{self, File, OpenOptions},

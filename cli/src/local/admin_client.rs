@@ -13,7 +13,7 @@ use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use node::config::KeystoreConfig;
 use node::exit::ExitError;
 use node::facts::{NodeNames, Roster};
-use node::http_client;
+use node::http_client::{self, root_cause};
 use node::peers::invitation::Invitation;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
@@ -27,7 +27,6 @@ use serde::de::DeserializeOwned;
 use status::{Overview, Status};
 use tezos::{PublicKeyHash, Signature};
 
-use super::http::root_cause;
 use crate::Result;
 use crate::ui::Progress;
 

@@ -1,11 +1,9 @@
 //! Sends one-off HTTP requests to nodes and load balancers.
 
-use std::error::Error;
-use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
-use node::http_client;
+use node::http_client::{self, root_cause};
 use node::peers::resolver::Resolver;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method, Url};
@@ -89,35 +87,8 @@ async fn client_for(url: &str) -> Result<Client, String> {
 }
 
 fn diagnose(error: reqwest::Error) -> String {
-    if error.is_timeout() {
-        let stage = if error.is_connect() {
-            "connection"
-        } else {
-            "request"
-        };
-        return format!("{stage} timed out");
-    }
-
     // The URL can contain a password.
-    let error = error.without_url();
-    let cause = root_cause(&error);
-    match cause.downcast_ref().map(io::Error::kind) {
-        Some(
-            kind @ (ErrorKind::ConnectionRefused
-            | ErrorKind::ConnectionReset
-            | ErrorKind::HostUnreachable
-            | ErrorKind::NetworkUnreachable),
-        ) => kind.to_string(),
-        _ => cause.to_string(),
-    }
-}
-
-pub(super) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause
+    http_client::describe(&error.without_url())
 }
 
 #[cfg(test)]

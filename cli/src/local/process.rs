@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::Uid;
+use raft_store::disk::mount::Mount;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -213,33 +214,11 @@ fn mount_sources(container: &str, host: &str) -> Vec<PathBuf> {
             if host_mount.device == mount.device
                 && let Ok(relative) = mount.root.strip_prefix(&host_mount.root)
             {
-                sources.push(host_mount.mount_point.join(relative));
+                sources.push(host_mount.point.join(relative));
             }
         }
     }
     sources
-}
-
-struct Mount {
-    device: String,
-    /// The mounted directory, relative to its file system.
-    root: PathBuf,
-    mount_point: PathBuf,
-}
-
-impl Mount {
-    /// Parses `ID PARENT_ID DEVICE ROOT MOUNT_POINT ...`, in which paths escape spaces in octal.
-    fn parse(line: &str) -> Option<Self> {
-        let mut fields = line
-            .split(' ')
-            .skip(2)
-            .map(|field| field.replace("\\040", " "));
-        Some(Self {
-            device: fields.next()?,
-            root: fields.next()?.into(),
-            mount_point: fields.next()?.into(),
-        })
-    }
 }
 
 #[cfg(test)]

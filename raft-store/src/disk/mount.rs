@@ -8,14 +8,14 @@ use std::{
 
 /// A line of `/proc/self/mountinfo`.
 #[derive(Debug)]
-pub(super) struct Mount {
+pub struct Mount {
     id: u64,
     parent: u64,
     /// `major:minor`. The major number is 0 if the file system has no block device.
-    pub(super) device: String,
+    pub device: String,
     /// The directory within the file system that appears at the mount point.
-    pub(super) root: PathBuf,
-    pub(super) point: PathBuf,
+    pub root: PathBuf,
+    pub point: PathBuf,
     /// The file system type, such as `ext4`.
     pub(super) fs_type: String,
     /// The device, or an equivalent such as a ZFS dataset.
@@ -26,7 +26,7 @@ pub(super) struct Mount {
 
 impl Mount {
     /// Parses a line such as `36 25 8:1 /dir /mnt rw,noatime shared:1 - ext4 /dev/sda1 rw`.
-    pub(super) fn parse(line: &str) -> Option<Self> {
+    pub fn parse(line: &str) -> Option<Self> {
         let (mount, filesystem) = line.split_once(" - ")?;
 
         let mut fields = mount.split(' ');
