@@ -1,5 +1,5 @@
-//! Tests the guarantees P1 to P6 in the README. The checker sees only the signatures that nodes
-//! return, not their internal state.
+//! Tests the guarantees P1 to P6 in `docs/reference/guarantees.md`. The checker sees only the
+//! signatures that nodes return, not their internal state.
 
 mod p1_one_message;
 mod p2_one_signature;

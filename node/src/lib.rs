@@ -1,7 +1,7 @@
 //! The Quorate signer daemon. [`run`] starts a node, and [`sign`] takes a request to its reply.
 //!
-//! Tags such as R43 in comments refer to `docs/dev/requirements.md`, and tags such as P4 to the
-//! README.
+//! Tags such as R43 in comments refer to `docs/dev/requirements.md`, and tags such as P4 to
+//! `docs/reference/guarantees.md`.
 //!
 //! **Invariant:** the modules are layered, and each imports only from the layers below it.
 //! `tests/tidy/imports.rs` defines and enforces the order.
