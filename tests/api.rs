@@ -1,6 +1,7 @@
 //! Tests the signer API that bakers and load balancers use.
 
 mod chain_head;
+mod client_example;
 pub(crate) mod https;
 mod octez_traffic;
 mod open_files;

@@ -9,6 +9,21 @@
 //!
 //! **Invariant:** every signature and public key is verified against the requested key before it's
 //! returned.
+//!
+//! # Example
+//!
+//! This program, `examples/sign.rs`, requests one signature from a cluster that requires request
+//! authentication, as one from the installation guide does. It needs the secret half of an
+//! *authorized key*, whose public half you add to the baking key's policy with
+//! `quorate key edit ADDRESS --authorized-key edpk...`. The client runs on Tokio, so the program
+//! also depends on `tokio`, with the features `macros` and `rt-multi-thread`.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/sign.rs")]
+//! ```
+//!
+//! After [`ClientError::AllNodesFailed`], you can't tell whether the message was signed, so retry
+//! with the same bytes.
 
 #![warn(missing_docs, clippy::missing_errors_doc)]
 
@@ -21,6 +36,8 @@ mod tls;
 pub use endpoint::Endpoint;
 pub use error::ClientError;
 pub use signer::{Authorized, Client, Options};
+/// The keys and signatures in the client's API.
+pub use tezos;
 
 // Compiles the example in the manual as a doctest.
 #[cfg(doctest)]
