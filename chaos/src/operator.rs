@@ -63,7 +63,7 @@ pub struct Args {
     /// Executable to test [default: `quorate` in the same directory as this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Executable of Quorate 0.6.0, for upgrade steps [default: from `QUORATE_EARLIER_BUILDS`]
+    /// Executable of Quorate 0.6.0, for upgrade steps [default: the one that `make` has built]
     #[arg(long, value_name = "PATH")]
     earlier: Option<PathBuf>,
     /// Also keep the logs of runs that pass
@@ -74,9 +74,9 @@ pub struct Args {
     inside: bool,
 }
 
-/// The binary of version 0.6.0. The verdicts excuse the earlier release for not detecting a
-/// competing cluster, which would hide real bugs in any later one.
-const EARLIER_BUILD: &str = "quorate-31c1fa0";
+/// The release in `earlier` steps. The verdicts excuse it for not detecting a competing cluster,
+/// which would hide real bugs in any later one.
+const EARLIER_VERSION: &str = "0.6.0";
 
 /// Plays the given steps, or those that the seeds generate.
 #[must_use]
@@ -108,7 +108,8 @@ impl Args {
     fn programs(&self) -> io::Result<Programs> {
         let default = env::current_exe()?.with_file_name("quorate");
         let tested = self.program.clone().unwrap_or(default);
-        let earlier = self.earlier.clone().or_else(earlier_build);
+        let built = test_kit::releases::binary(EARLIER_VERSION).ok();
+        let earlier = self.earlier.clone().or(built);
 
         Ok(Programs {
             tested: resolve_program(&tested)?,
@@ -128,15 +129,6 @@ impl Args {
     }
 }
 
-fn earlier_build() -> Option<PathBuf> {
-    let builds = env::var("QUORATE_EARLIER_BUILDS").ok()?;
-    builds
-        .lines()
-        .map(PathBuf::from)
-        .find(|path| path.ends_with(EARLIER_BUILD))
-        .filter(|path| path.exists())
-}
-
 fn resolve_program(program: &Path) -> io::Result<PathBuf> {
     if !program.is_file() {
         return Err(io::Error::other(format!(
@@ -152,9 +144,9 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let runs = args.runs(programs.earlier.is_some());
     let needs_earlier = runs.iter().any(|(_, steps)| steps.has(Verb::Earlier));
     if needs_earlier && programs.earlier.is_none() {
-        return Ok(test_kit::record_skip(
-            "no earlier program; use --earlier or `make test-all`",
-        ));
+        return Ok(test_kit::record_skip(&format!(
+            "no earlier program; use --earlier, or `make test ONLY=NAME RELEASES={EARLIER_VERSION}`"
+        )));
     }
     if let Some(reason) = run::missing_prerequisite() {
         return Ok(test_kit::record_skip(&reason));

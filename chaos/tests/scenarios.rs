@@ -10,23 +10,24 @@ use std::process::{Command, ExitCode};
 use chaos::results::results_dir;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
-/// The options of `quorate-chaos sim` for a first sample of schedules.
-const SAMPLE_SCHEDULES: [&str; 2] = ["--seed 1 --count 10", "--theme shares --seed 1 --count 5"];
-
-const REMAINING_SCHEDULES: [&str; 13] = [
-    "--seed 11 --count 30",
-    "--seed 41 --count 40",
-    "--seed 81 --count 40",
-    "--seed 121 --count 40",
-    "--seed 161 --count 40",
-    "--theme shares --seed 6 --count 15",
-    "--theme devices --count 8",
-    "--theme bakers --count 20",
-    "--theme slow --count 12",
-    "--theme slow --seed 13 --count 8",
-    "--theme combined --count 30",
-    "--theme traitor --count 60",
-    "--theme rivals --seed 19 --count 14",
+/// The options of each run of `quorate-chaos sim`, and its suite. For `make test`, `simulation.rs`
+/// samples every theme.
+const SCHEDULES: [(&str, &str); 15] = [
+    ("--seed 1 --count 10", IN_REST),
+    ("--theme shares --seed 1 --count 5", IN_REST),
+    ("--seed 11 --count 30", IN_REST),
+    ("--seed 41 --count 40", IN_ALL),
+    ("--seed 81 --count 40", IN_ALL),
+    ("--seed 121 --count 40", IN_ALL),
+    ("--seed 161 --count 40", IN_ALL),
+    ("--theme shares --seed 6 --count 15", IN_REST),
+    ("--theme devices --count 8", IN_REST),
+    ("--theme bakers --count 20", IN_REST),
+    ("--theme slow --count 12", IN_REST),
+    ("--theme slow --seed 13 --count 8", IN_REST),
+    ("--theme combined --count 30", IN_REST),
+    ("--theme traitor --count 60", IN_ALL),
+    ("--theme rivals --seed 19 --count 14", IN_REST),
 ];
 
 /// A fixed seed gives every run the same faults. `make chaos-long` uses new seeds.
@@ -36,8 +37,8 @@ const SCENARIO_SEED: &str = "11";
 const IN_REST: &str = "in test-rest";
 const IN_ALL: &str = "in test-all";
 
-/// The beginnings of the names of the real scenarios that `make test` runs as a sample.
-const SAMPLE_SCENARIOS: [&str; 2] = ["power cut of all", "a reinstalled node"];
+/// The only scenario that `make test` runs.
+const QUICK_SCENARIO: &str = "power cut of all three";
 
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
@@ -103,9 +104,7 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
 
     let mut scenarios = Vec::new();
-    scenarios.extend(SAMPLE_SCHEDULES.map(|options| Scenario::simulated(options, None)));
-    scenarios
-        .extend(REMAINING_SCHEDULES.map(|options| Scenario::simulated(options, Some(IN_REST))));
+    scenarios.extend(SCHEDULES.map(|(options, suite)| Scenario::simulated(options, suite)));
     scenarios
         .extend(chaos::real::catalog().map(|(name, needs)| Scenario::on_real_nodes(name, &needs)));
 
@@ -116,12 +115,10 @@ fn main() -> ExitCode {
     }
     scenarios.extend(OPERATOR_RUNS.map(|(name, steps)| Scenario::operator(name, steps)));
 
-    for sample in SAMPLE_SCENARIOS {
-        let exists = scenarios
-            .iter()
-            .any(|scenario| scenario.name.contains(&format!("::{sample}")));
-        assert!(exists, "no scenario begins with {sample:?}");
-    }
+    assert!(
+        chaos::real::catalog().any(|(name, _)| name == QUICK_SCENARIO),
+        "there is no scenario {QUICK_SCENARIO:?}"
+    );
 
     // `run-tests` reads the ignore reasons with `--bench`, which runs no test. Unlike Rust's own
     // harness, this one would omit them.
@@ -137,13 +134,13 @@ fn main() -> ExitCode {
 }
 
 impl Scenario {
-    fn simulated(options: &str, ignore_reason: Option<&str>) -> Self {
+    fn simulated(options: &str, suite: &str) -> Self {
         let mut command = quorate_chaos();
         command.arg("sim").args(options.split(' '));
         Self {
             name: format!("sim::{options}"),
             command,
-            ignore_reason: ignore_reason.map(str::to_owned),
+            ignore_reason: Some(suite.to_owned()),
         }
     }
 
@@ -151,7 +148,7 @@ impl Scenario {
         let mut command = quorate_chaos();
         command.args(["run", "--seed", SCENARIO_SEED, "--only", name]);
 
-        let suite = suite_of(name).map(str::to_owned);
+        let suite = (name != QUICK_SCENARIO).then(|| IN_REST.to_owned());
         let needs = (!needs.is_empty()).then(|| format!("needs {}", needs.join(", ")));
         let reasons: Vec<_> = suite.into_iter().chain(needs).collect();
         Self {
@@ -167,18 +164,14 @@ impl Scenario {
 
         // An `earlier` step runs a release that only `make test-all` compiles.
         let suite = if steps.contains("earlier") {
-            Some(IN_ALL)
+            IN_ALL
         } else {
-            suite_of(name)
+            IN_REST
         };
-        let reasons: Vec<_> = suite
-            .into_iter()
-            .chain(["needs root and HAProxy"])
-            .collect();
         Self {
             name: format!("operator::{name}"),
             command,
-            ignore_reason: Some(reasons.join("; ")),
+            ignore_reason: Some(format!("{suite}; needs root and HAProxy")),
         }
     }
 
@@ -200,13 +193,6 @@ impl Scenario {
         let show_output = arguments.nocapture;
         Trial::test(name, move || run(command, show_output)).with_ignored_flag(is_ignored)
     }
-}
-
-fn suite_of(name: &str) -> Option<&'static str> {
-    let is_sample = SAMPLE_SCENARIOS
-        .iter()
-        .any(|sample| name.starts_with(sample));
-    (!is_sample).then_some(IN_REST)
 }
 
 fn quorate_chaos() -> Command {

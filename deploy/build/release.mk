@@ -3,14 +3,11 @@
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 RELEASED := tests/released/$(VERSION)
 
-# A running cluster can be upgraded from these commits: the oldest supported version, and recent releases. CHANGELOG.md names the first one,
-# because the nodes of older versions must all stop for the upgrade.
-UPGRADES_FROM := 4fcf674 31c1fa0 9c812f83 ee6df536 44b1745f d9cce2d9
-# `make test-all` compiles these commits, and runs each against its script in tests/invocations.
-RELEASES := 5d0fd31 $(UPGRADES_FROM)
-# CI would take longer with every release, so it compiles only the oldest, and 0.8.0 and 0.9.0 for the tests of safety stops.
-# Tests that need another are marked "in test-all".
-test-rest: RELEASES := $(firstword $(UPGRADES_FROM)) ee6df536 44b1745f
+RELEASE_TABLE := tests/compatibility/releases.txt
+# The versions in that table, oldest first.
+ALL_RELEASES := $(shell awk '/^[0-9a-f]/ { print $$1 }' $(RELEASE_TABLE))
+# The commit of the oldest numbered version. CHANGELOG.md names it, because the nodes of older builds must all stop for the upgrade.
+OLDEST_ROLLING_UPGRADE := $(shell awk '/^[0-9]+\./ { print $$2; exit }' $(RELEASE_TABLE))
 
 .PHONY: deb deb-arm64 dist check-dist test-dist ci publish test-install test-ansible test-compose test-kubernetes released
 

@@ -88,7 +88,7 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs Node.js and packages from npm"]
+#[ignore = "needs Node.js and packages from npm"]
 fn taquito_makes_the_committed_cases() {
     let generated = run(install().path(), "120", &["node", "cases.mjs"], "");
     assert!(

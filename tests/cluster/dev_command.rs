@@ -108,7 +108,7 @@ impl Drop for DevProcess {
 }
 
 #[test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 fn demos_with_and_without_hsm_run_in_one_directory() {
     let dir = directory();
     softhsm();
@@ -121,7 +121,7 @@ fn demos_with_and_without_hsm_run_in_one_directory() {
 
 /// Ctrl-C in a terminal goes to the whole process group.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn the_demo_runs_after_an_interrupted_first_start() {
     let dir = directory();
     softhsm();

@@ -201,11 +201,11 @@ async fn only_new_messages_far_below_a_known_head_are_refused_r51() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_older_follower_relays_the_refusal_r51() {
     let mut bakery = bakery_at_level_100().await;
     let follower = bakery.world.followers().await[0];
-    restart(&mut bakery.world, follower, &release_build("ee6df536")).await;
+    restart(&mut bakery.world, follower, &release_build("0.8.0")).await;
     move_head(&bakery, 110).await;
 
     let refusal = request(&bakery, follower, Kind::Block, 105)

@@ -95,7 +95,7 @@ pub(crate) async fn wait_for_metric(world: &World, id: u64, line: &str) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs dummy-ups and upsd"]
+#[ignore = "needs dummy-ups and upsd"]
 async fn a_leader_on_a_battery_transfers_leadership_and_loses_no_request() {
     let dir = directory();
     let mut ups = UpsServer::start(dir.path());

@@ -203,9 +203,9 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
 
 /// This version doesn't understand fencing orders.
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
-    let earlier = release_build("4fcf674");
+    let earlier = release_build("0.1.0");
     let plan = Plan {
         program: earlier,
         ..plan(&[Curve::Ed25519])
@@ -217,11 +217,11 @@ async fn an_old_node_of_an_earlier_version_is_shown_r39() {
 
 /// Version 0.6.0 predates cluster announcements, so it needs a different message than 0.7.0.
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_old_node_of_an_earlier_version_stops_r39() {
-    for commit in ["31c1fa0", "9c812f83"] {
+    for version in ["0.6.0", "0.7.0"] {
         let plan = Plan {
-            program: release_build(commit),
+            program: release_build(version),
             ..plan(&[Curve::Ed25519])
         };
         assert_old_nodes_are_fenced(World::create(plan, |_node| {}).await).await;

@@ -419,7 +419,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 fn copyable_key_is_transferred_between_hsms() {
     let module = softhsm();
     let mut site = Site::new();

@@ -14,8 +14,6 @@ use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
 use crate::keys::redundant_bakers::wait_for_page;
 use crate::support::world::{PATIENCE, World, attestation, quorate};
 
-const RELEASE_0_7_0: &str = "9c812f83";
-
 /// Starts a node that must exit with code 65, and returns what it logged.
 async fn refusal(world: &mut World, id: u64, program: &Path) -> String {
     let node = world.cluster.node(id).unwrap();
@@ -42,9 +40,9 @@ fn stored_files(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
-    let earlier = release_build(RELEASE_0_7_0);
+    let earlier = release_build("0.7.0");
     let mut world = cluster_of(&earlier).await;
     let load = SigningLoad::start(&world, &[Curve::Ed25519]);
 
@@ -59,9 +57,9 @@ async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
-    let earlier = release_build(RELEASE_0_7_0);
+    let earlier = release_build("0.7.0");
     let mut world = cluster_of(&earlier).await;
     restart(&mut world, 2, Path::new(quorate())).await;
     restart(&mut world, 1, Path::new(quorate())).await;
@@ -86,9 +84,9 @@ async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
-    let earlier = release_build(RELEASE_0_7_0);
+    let earlier = release_build("0.7.0");
     let current = PathBuf::from(quorate());
     for (reader, writer) in [(&earlier, &current), (&current, &earlier)] {
         let mut world = cluster_of(&earlier).await;
@@ -120,13 +118,13 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
     let mut world = World::in_mode(&[Curve::Ed25519], "auto").await;
     wait_for_page(&world, 3, "/nodes", r#""active_log_format":4"#).await;
     shut_down(&mut world, 3).await;
 
-    let log = refusal(&mut world, 3, &release_build(RELEASE_0_7_0)).await;
+    let log = refusal(&mut world, 3, &release_build("0.7.0")).await;
     assert!(log.contains("this version reads up to"), "{log}");
     wait_for_page(&world, 1, "/", "reinstall the newer version").await;
 
@@ -136,7 +134,7 @@ async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs dpkg"]
+#[ignore = "needs dpkg"]
 fn the_package_warns_only_when_an_older_version_replaces_it() {
     test_kit::need("dpkg");
     let prerm = include_str!("../../deploy/debian/prerm");

@@ -11,7 +11,7 @@ use super::builds::release_build;
 use crate::support::world::{directory, quorate};
 
 #[test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 fn keys_from_0_6_0_and_0_7_0_open_with_ordinary_password_files() {
     let generated = InvitationCode::random().unwrap().to_string();
     let utf16: Vec<u8> = "\u{feff}offline for years\r\n"
@@ -28,13 +28,13 @@ fn keys_from_0_6_0_and_0_7_0_open_with_ordinary_password_files() {
         generated.to_lowercase().as_bytes(),
         format!("password: {generated}").as_bytes(),
     ] {
-        assert_opens("31c1fa0", password_file);
-        assert_opens("9c812f83", password_file);
+        assert_opens("0.6.0", password_file);
+        assert_opens("0.7.0", password_file);
     }
 }
 
 #[test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 fn keys_from_0_6_0_open_with_password_files_that_0_7_0_rejected() {
     for password_file in [
         b"offline".as_slice(),
@@ -46,11 +46,11 @@ fn keys_from_0_6_0_open_with_password_files_that_0_7_0_rejected() {
         b"\x1f\x8b\x00\xff random bytes",
         "offline fu\u{308}r Jahre\u{a0}".as_bytes(),
     ] {
-        assert_opens("31c1fa0", password_file);
+        assert_opens("0.6.0", password_file);
     }
 }
 
-fn assert_opens(commit: &str, password_file: &[u8]) {
+fn assert_opens(version: &str, password_file: &[u8]) {
     let dir = directory();
     disk::write_atomically(&dir.path().join("password"), &[password_file]).unwrap();
 
@@ -71,12 +71,12 @@ fn assert_opens(commit: &str, password_file: &[u8]) {
             .unwrap();
         assert!(
             output.status.success(),
-            "key from {commit}, password {}: {output:?}",
+            "key from {version}, password {}: {output:?}",
             password_file.escape_ascii()
         );
         serde_json::from_slice(&output.stdout).unwrap()
     };
-    let original = split(&release_build(commit), &[]);
+    let original = split(&release_build(version), &[]);
     let reopened = split(
         quorate().as_ref(),
         &["--key", "split/whole.key", "--out", "again"],

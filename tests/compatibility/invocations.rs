@@ -11,10 +11,10 @@ use super::builds::release_build;
 use crate::support::world::{directory, quorate};
 
 macro_rules! release_scripts {
-    ($(#[$suite:meta] $test:ident: $script:literal at $commit:literal,)*) => {
+    ($($test:ident: $script:literal of $version:literal,)*) => {
         mod current_build_passes {
             $(#[test]
-            #[$suite]
+            #[ignore = "needs Node.js and user namespaces"]
             fn $test() {
                 super::run_on_current_build(concat!("invocations/", $script));
             })*
@@ -22,30 +22,15 @@ macro_rules! release_scripts {
 
         mod release_passes {
             $(#[test]
-            #[ignore = "in test-all; needs earlier releases, Node.js and user namespaces"]
+            #[ignore = "in test-all; needs older releases, Node.js and user namespaces"]
             fn $test() {
-                super::run_on_release(concat!("invocations/", $script), $commit);
+                super::run_on_release(concat!("invocations/", $script), $version);
             })*
         }
     };
 }
 
-release_scripts! {
-    #[ignore = "needs Node.js and user namespaces"]
-    the_script_for_5d0fd31: "5d0fd31.sh" at "5d0fd31",
-    #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_4fcf674: "4fcf674.sh" at "4fcf674",
-    #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_0_6_0: "0.6.0.sh" at "31c1fa0",
-    #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_0_7_0: "0.7.0.sh" at "9c812f83",
-    #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_0_8_0: "0.8.0.sh" at "ee6df536",
-    #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_0_9_0: "0.9.0.sh" at "44b1745f",
-    #[ignore = "in test-rest; needs Node.js and user namespaces"]
-    the_script_for_0_10_0: "0.10.0.sh" at "d9cce2d9",
-}
+test_kit::with_release_scripts!(release_scripts);
 
 #[test]
 #[ignore = "needs Node.js and user namespaces"]
@@ -66,14 +51,14 @@ fn run_on_current_build(script: &str) {
 }
 
 /// A release gets a second attempt, because one pass proves the expectations, and a race in a
-/// released binary can't be fixed. In 4fcf674, `key check` can pass just after an enrollment and
+/// released binary can't be fixed. In 0.1.0, `key check` can pass just after an enrollment and
 /// then fail.
-fn run_on_release(script: &str, commit: &str) {
-    let program = release_build(commit);
+fn run_on_release(script: &str, version: &str) {
+    let program = release_build(version);
     if let Err(first) = run_script(script, &program)
         && let Err(second) = run_script(script, &program)
     {
-        panic!("{script} failed twice with {commit}:\n{first}\n{second}");
+        panic!("{script} failed twice with {version}:\n{first}\n{second}");
     }
 }
 

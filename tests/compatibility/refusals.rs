@@ -7,10 +7,8 @@ use super::rolling::restart;
 use crate::support::requests::{TEZ, edit_policy, request, request_proof, staking};
 use crate::support::world::World;
 
-const VERSION_0_9_0: &str = "44b1745f";
-
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_older_follower_relays_the_refusal_of_a_fee_or_a_proof_r52() {
     let settings = "signer.allow_to_prove_possession = true";
     let mut world = World::with(&[Curve::Bls12_381], settings).await;
@@ -19,7 +17,7 @@ async fn an_older_follower_relays_the_refusal_of_a_fee_or_a_proof_r52() {
     edit_policy(&world, &key, "--operation stake").await;
 
     let follower = world.followers().await[0];
-    let older = release_build(VERSION_0_9_0);
+    let older = release_build("0.9.0");
     restart(&mut world, follower, &older).await;
     // On a busy machine, the restart can coincide with an election.
     if world.leader().await == follower {

@@ -12,15 +12,12 @@ use super::rolling::{restart, shut_down};
 use crate::keys::safety_stops::{APPLY, MIGRATE, Playbook};
 use crate::support::world::{PATIENCE, quorate};
 
-const VERSION_0_8_0: &str = "ee6df536";
-const VERSION_0_9_0: &str = "44b1745f";
-
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
     let playbook = Playbook::start().await;
     let run = async |command: &str| {
-        let output = Command::new(release_build(VERSION_0_8_0))
+        let output = Command::new(release_build("0.8.0"))
             .args(playbook.arguments(command))
             .arg("--config")
             .arg(playbook.0.world.node(2).config())
@@ -64,13 +61,13 @@ async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn a_stop_survives_a_rollback_and_the_cli_enforces_it_r49() {
     let mut playbook = Playbook::start().await;
     playbook.detect_other_signer(110).await;
 
     for id in 1..=3 {
-        restart(&mut playbook.0.world, id, &release_build(VERSION_0_8_0)).await;
+        restart(&mut playbook.0.world, id, &release_build("0.8.0")).await;
         playbook.wait_for_alarm(true).await;
         playbook
             .is_refused(3, APPLY, "another signer was using it")
@@ -88,10 +85,10 @@ async fn switch_to(playbook: &mut Playbook, build: &Path) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn a_damaged_stop_from_0_9_0_stays_in_force_and_closes_only_its_true_level_r49() {
     let mut playbook = Playbook::start().await;
-    switch_to(&mut playbook, &release_build(VERSION_0_9_0)).await;
+    switch_to(&mut playbook, &release_build("0.9.0")).await;
     playbook.0.wait_for_mempool_polls().await;
     playbook.0.other_signs(110);
     playbook.wait_for_alarm(true).await;
@@ -116,7 +113,7 @@ async fn a_damaged_stop_from_0_9_0_stays_in_force_and_closes_only_its_true_level
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49() {
     let mut playbook = Playbook::start().await;
 
@@ -129,7 +126,7 @@ async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49()
         shut_down(world, id).await;
     }
     for id in 1..=3 {
-        world.cluster.node(id).unwrap().program = release_build(VERSION_0_9_0);
+        world.cluster.node(id).unwrap().program = release_build("0.9.0");
         world.start(id);
     }
     world.ready().await;

@@ -5,28 +5,37 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use cli::dev::config::Plan;
+use test_kit::releases::rolling_upgrade_versions;
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
-use super::builds::{release_build, rolling_upgrade_builds};
+use super::builds::{newest_release_build, release_build};
 use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
 use crate::keys::redundant_bakers::{Baker, wait_for_page};
 use crate::support::world::{PATIENCE, World, attestation, level_round, plan, quorate};
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "needs the newest release"]
 async fn a_rolling_upgrade_loses_no_request_r34() {
-    for earlier in &rolling_upgrade_builds() {
-        for leader_first in [true, false] {
-            upgrade(earlier, leader_first).await;
-        }
+    upgrade_in_both_orders(&newest_release_build()).await;
+}
+
+#[tokio::test]
+#[ignore = "in test-all; needs older releases"]
+async fn a_rolling_upgrade_from_any_older_release_loses_no_request_r34() {
+    let mut older = rolling_upgrade_versions();
+    older.pop();
+
+    for version in older {
+        println!("{version}");
+        upgrade_in_both_orders(&release_build(version)).await;
     }
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
-    let earlier = release_build("31c1fa0");
+    let earlier = release_build("0.6.0");
     let mut world = cluster_of(&earlier).await;
     // Restarting node 3 last makes an upgraded node the leader.
     for (id, program) in [
@@ -69,12 +78,12 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r36() {
     let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let [first, second] = Baker::unauthorized_pair(&world, Curve::Ed25519);
     Baker::authorize(&world, &[&first]).await;
-    restart(&mut world, 1, &release_build("9c812f83")).await;
+    restart(&mut world, 1, &release_build("0.7.0")).await;
     first.sign(Kind::Attestation, (1, 0), 0).await.signature();
 
     Baker::authorize(&world, &[&first, &second]).await;
@@ -86,35 +95,47 @@ async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "needs the newest release"]
 async fn an_upgrade_from_the_newest_release_can_be_rolled_back_under_load_r34() {
-    let newest = rolling_upgrade_builds().pop().unwrap();
-    upgrade_and_roll_back(&newest, 4).await;
+    upgrade_and_roll_back(&newest_release_build(), 4).await;
+}
+
+/// Keeps testing a release once it is no longer the newest.
+#[tokio::test]
+#[ignore = "in test-all; needs older releases"]
+async fn an_upgrade_from_0_10_0_or_later_can_be_rolled_back_under_load_r34() {
+    let versions = rolling_upgrade_versions();
+    let first = versions.iter().position(|version| *version == "0.10.0");
+
+    for version in &versions[first.unwrap()..] {
+        println!("{version}");
+        upgrade_and_roll_back(&release_build(version), 4).await;
+    }
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_upgrade_from_0_9_0_can_be_rolled_back_under_load_r34() {
-    upgrade_and_roll_back(&release_build("44b1745f"), 4).await;
+    upgrade_and_roll_back(&release_build("0.9.0"), 4).await;
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_upgrade_from_0_8_0_can_be_rolled_back_under_load_r34() {
-    upgrade_and_roll_back(&release_build("ee6df536"), 4).await;
+    upgrade_and_roll_back(&release_build("0.8.0"), 4).await;
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
-    let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
+    let world = upgrade_and_roll_back(&release_build("0.7.0"), 3).await;
     wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn an_upgrade_from_0_6_0_can_be_rolled_back_under_load_r34() {
-    upgrade_and_roll_back(&release_build("31c1fa0"), 2).await;
+    upgrade_and_roll_back(&release_build("0.6.0"), 2).await;
 }
 
 async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
@@ -140,7 +161,7 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
     let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let hash = world.key(Curve::Ed25519).hash().to_string();
@@ -151,7 +172,7 @@ async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
         .await;
     world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
 
-    world.cluster.node(3).unwrap().program = release_build("9c812f83");
+    world.cluster.node(3).unwrap().program = release_build("0.7.0");
     world.start(3);
     wait_for_page(&world, 1, "/", "may be unable to read the log").await;
     // Node 3 will never report on the key that was enabled in its absence.
@@ -159,9 +180,9 @@ async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs earlier releases"]
+#[ignore = "in test-all; needs older releases"]
 async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
-    let mut world = cluster_of(&release_build("9c812f83")).await;
+    let mut world = cluster_of(&release_build("0.7.0")).await;
     let key = world.key(Curve::Ed25519);
     let hash = key.hash().to_string();
     let edit = ["key", "edit", &hash, "--signatures", "auto", "--yes"];
@@ -202,6 +223,12 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
         }
     });
     unrecorded.await.unwrap();
+}
+
+async fn upgrade_in_both_orders(earlier: &Path) {
+    for leader_first in [true, false] {
+        upgrade(earlier, leader_first).await;
+    }
 }
 
 async fn upgrade(earlier: &Path, leader_first: bool) {

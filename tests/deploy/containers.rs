@@ -49,7 +49,7 @@ fn load_validated(deploy: &Path) -> (Value, Value) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs promtool, python3 and two validators from PyPI"]
+#[ignore = "needs promtool, python3 and two validators from PyPI"]
 async fn the_container_files_are_valid_and_match_the_node() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let (compose, kubernetes) = load_validated(&deploy);

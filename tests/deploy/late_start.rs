@@ -63,7 +63,7 @@ impl Machine {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_node_starts_unattended_after_a_power_failure() {
     let mut machine = Machine::new(NODE_TOML);
     let settings = "[Service]\nReadWritePaths=-/mnt/second\n";
@@ -118,7 +118,7 @@ async fn a_node_starts_unattended_after_a_power_failure() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn systemd_restarts_a_node_unless_its_error_is_permanent() {
     let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n[[keystore]]\nbackend = \"file\"\n\
                 password_credential = \"keys\"\n";
@@ -184,7 +184,7 @@ async fn systemd_restarts_a_node_unless_its_error_is_permanent() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn systemd_delays_the_restart_after_an_abort_but_not_after_a_kill() {
     let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n";
     let mut machine = Machine::new(node);

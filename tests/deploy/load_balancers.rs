@@ -271,7 +271,7 @@ async fn haproxy_loses_no_request() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs nginx"]
+#[ignore = "needs nginx"]
 async fn nginx_loses_no_request() {
     no_request_is_lost("nginx").await;
 }
@@ -365,7 +365,7 @@ async fn haproxy_never_gives_up_on_all_nodes() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs nginx"]
+#[ignore = "needs nginx"]
 async fn nginx_never_gives_up_on_all_nodes() {
     the_next_request_works_after_all_nodes_failed("nginx").await;
 }
@@ -394,7 +394,7 @@ async fn haproxy_returns_502_while_all_nodes_hang() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs nginx"]
+#[ignore = "needs nginx"]
 async fn nginx_returns_502_while_all_nodes_hang() {
     returns_502_while_all_nodes_hang("nginx").await;
 }
@@ -478,14 +478,14 @@ async fn haproxy_retries_a_request_with_a_late_body() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs nginx"]
+#[ignore = "needs nginx"]
 async fn nginx_retries_a_request_with_a_late_body() {
     retries_a_request_with_a_late_body("nginx").await;
 }
 
 /// nginx has no health checks, so every attempt on a frozen node would delay a level.
 #[tokio::test]
-#[ignore = "in test-rest; needs nginx"]
+#[ignore = "needs nginx"]
 async fn nginx_still_avoids_a_failed_node_at_the_next_level() {
     const LEVEL_TIME: Duration = Duration::from_secs(6);
 
@@ -537,13 +537,13 @@ async fn resolves_nodes_when_dns_starts_late(program: &str) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs dnsmasq and HAProxy"]
+#[ignore = "needs dnsmasq and HAProxy"]
 async fn haproxy_finds_nodes_when_dns_starts_late() {
     resolves_nodes_when_dns_starts_late("haproxy").await;
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs dnsmasq and nginx"]
+#[ignore = "needs dnsmasq and nginx"]
 async fn nginx_finds_nodes_when_dns_starts_late() {
     resolves_nodes_when_dns_starts_late("nginx").await;
 }

@@ -23,7 +23,7 @@ const EXPOSURE_MAX: [(&str, u8); 4] = [
 ];
 
 #[test]
-#[ignore = "in test-rest; needs systemd-analyze"]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_units_and_their_sandbox() {
     let dir = directory();
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");

@@ -380,7 +380,7 @@ async fn a_cluster_keeps_signing_while_migrating_to_a_threshold_key() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn an_hsm_seals_a_share() {
     let plan = Plan {
         settings: SETTINGS,

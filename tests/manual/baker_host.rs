@@ -113,7 +113,7 @@ fn migrate_back(host: &BakerHost) {
 /// Models the Tzinit packages: the signer is a system service that serves HTTP on the port that
 /// the load balancer will use.
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_tz4_baker_migrates_to_quorate_and_back_r42() {
     let mut host = BakerHost::new();
     let (consensus, consensus_hash) = key(Curve::Bls12_381);
@@ -167,7 +167,7 @@ async fn a_tz4_baker_migrates_to_quorate_and_back_r42() {
 /// Models the Octez packages: the signer is a user service that listens on a TCP socket and
 /// requires authentication.
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_tz1_baker_with_an_authorized_key_migrates_r42() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -209,7 +209,7 @@ async fn a_tz1_baker_with_an_authorized_key_migrates_r42() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -329,7 +329,7 @@ fn prepare_keys(host: &BakerHost) -> [(&'static str, SecretKey); 2] {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_with_a_ledger_gets_new_keys() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -353,7 +353,7 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::P256);
@@ -377,7 +377,7 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_rotation_recipe_of_0_7_0_still_works() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::P256);
@@ -398,7 +398,7 @@ async fn the_rotation_recipe_of_0_7_0_still_works() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_is_ready_only_once_it_has_loaded_its_new_keys() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);

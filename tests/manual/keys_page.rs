@@ -96,7 +96,7 @@ impl Machine {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn key_files_are_locked_to_the_tpm_r32() {
     let machine = installed_machine().await;
     machine.store_new_key(Curve::Bls12_381, "quorate key import");
@@ -127,7 +127,7 @@ async fn key_files_are_locked_to_the_tpm_r32() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
     let machine = installed_machine().await;
     for marker in [
@@ -149,7 +149,7 @@ async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn every_documented_way_to_store_a_key_in_an_hsm_works() {
     let machine = installed_machine().await;
     for marker in [

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Builds `quorate` from earlier commits, for the tests of upgrades, and prints the paths of the programs. There is no file at the path of a
-# commit that git does not have, so these tests are skipped. Run `make build` first.
+# Builds `quorate` from earlier releases, for the tests of upgrades, and prints the paths of the programs. There is no file at the path of a
+# release whose commit git does not have, so its tests are skipped. `make` runs this after `make build`.
 #
-#   tests/scripts/earlier-build.sh COMMIT...
+#   tests/scripts/earlier-build.sh VERSION...
 set -eu
 cd "$(dirname "$0")/../.."
 ROCKSDB_LIB_DIR=$(ROCKSDB_UNOPTIMIZED=yes deploy/rocksdb.sh)
@@ -33,14 +33,25 @@ compile() (
 		--config profile.dev.package.node.opt-level=0 --workspace --examples --bin quorate
 )
 
-for commit; do
-	program=$CACHE/quorate-$commit
-	if [ ! -e "$program" ] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
-		# The commits share one directory, so dependencies that we have since dropped are compiled only once.
-		[ -d "$build" ] || create_target_dir
-		compile "$commit" >&2
-		cp "$build/target/debug/quorate" "$program.new"
-		mv "$program.new" "$program"
+table=tests/compatibility/releases.txt
+for version; do
+	commit=$(awk -v version="$version" '$1 "" == version { print $2 }' $table)
+	if [ -z "$commit" ]; then
+		echo "there is no release $version; $table lists the versions" >&2
+		exit 1
 	fi
+
+	program=$CACHE/quorate-$commit
 	echo "$program"
+	[ ! -e "$program" ] || continue
+	if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+		echo "cannot build $version without the Git history, so its tests will be skipped; run: git fetch --unshallow" >&2
+		continue
+	fi
+
+	# The commits share one directory, so dependencies that we have since dropped are compiled only once.
+	[ -d "$build" ] || create_target_dir
+	compile "$commit" >&2
+	cp "$build/target/debug/quorate" "$program.new"
+	mv "$program.new" "$program"
 done

@@ -27,7 +27,7 @@ const DASHBOARD: &str = include_str!("../../deploy/grafana.json");
 const HTTPS: &str = "quorate_https_certificate_seconds_left";
 
 #[test]
-#[ignore = "in test-rest; needs promtool"]
+#[ignore = "needs promtool"]
 fn promtool_passes_a_test_of_each_alert() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/status/alerts.yaml");
     let mut promtool = test_kit::command("promtool");
@@ -105,7 +105,7 @@ impl Drop for Monitor {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs prometheus"]
+#[ignore = "needs prometheus"]
 async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let settings =
         "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
@@ -167,7 +167,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs prometheus-alertmanager"]
+#[ignore = "needs prometheus-alertmanager"]
 async fn alertmanager_delivers_an_alert_to_telegram() {
     let telegram = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = telegram.local_addr().unwrap();

@@ -24,7 +24,7 @@ use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{CHAIN, PATIENCE, level_round};
 
 #[tokio::test]
-#[ignore = "in test-rest; needs Chromium"]
+#[ignore = "needs Chromium"]
 async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
     let mut bakery = Bakery::start(Curve::Bls12_381, 100, "audit_file = \"audit\"").await;
     bakery.enroll(&["--head", &bakery.chain.head()]).await;

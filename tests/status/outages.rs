@@ -298,7 +298,7 @@ fn seconds(scrapes: usize) -> i64 {
 }
 
 #[test]
-#[ignore = "in test-rest; needs promtool"]
+#[ignore = "needs promtool"]
 fn each_outage_fires_the_expected_alerts_promptly() {
     let found = thread::scope(|scope| {
         let runs = [1, MINUTE].map(|every| scope.spawn(move || alerts(every)));

@@ -67,7 +67,7 @@ async fn wait_for_text(world: &World, id: u64, name: &str, text: &str) -> String
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs Chromium and SoftHSM"]
+#[ignore = "needs Chromium and SoftHSM"]
 async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let plan = Plan {
         tokens: vec![1],

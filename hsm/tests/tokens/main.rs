@@ -68,7 +68,7 @@ async fn your_own_token_or_softhsm_works_r28() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs kryoptic"]
+#[ignore = "in test-all; needs kryoptic"]
 async fn kryoptic_works_r28() {
     check(
         "kryoptic",

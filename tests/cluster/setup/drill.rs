@@ -84,7 +84,7 @@ fn a_drill_fails_if_the_baker_reaches_no_other_node() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs pkill"]
+#[ignore = "needs pkill"]
 fn node_resumes_after_the_drill_command_is_killed() {
     test_kit::need("pkill");
     let site = Site::of_three();

@@ -81,7 +81,7 @@ fn the_follower_updates_an_unedited_file_without_dropping_a_request() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn the_follower_undoes_an_update_that_fails_to_load() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -102,7 +102,7 @@ fn the_follower_undoes_an_update_that_fails_to_load() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn an_error_quotes_the_additions_only_if_everyone_can_read_them() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -118,7 +118,7 @@ fn an_error_quotes_the_additions_only_if_everyone_can_read_them() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn the_suggested_command_explains_a_failed_reload_after_it_was_undone() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -141,7 +141,7 @@ fn the_suggested_command_explains_a_failed_reload_after_it_was_undone() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn fast_failover_is_on_only_while_two_nodes_respond_quickly() {
     const IS_ON: &str = "grep 'acl has_nearby_standby nbsrv' haproxy.cfg";
     const IS_OFF: &str = "grep 'acl has_nearby_standby always_false' haproxy.cfg";
@@ -172,7 +172,7 @@ fn fast_failover_is_on_only_while_two_nodes_respond_quickly() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn an_edited_file_keeps_its_settings_and_follows_the_cluster() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -192,7 +192,7 @@ fn an_edited_file_keeps_its_settings_and_follows_the_cluster() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn additions_are_validated_stay_private_and_never_block_the_follower() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -232,7 +232,7 @@ fn additions_are_validated_stay_private_and_never_block_the_follower() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy"]
+#[ignore = "needs HAProxy"]
 fn check_never_approves_a_file_that_has_failed_to_load() {
     let site = single_node();
     let _balancer = start_balancer(&site);
@@ -255,9 +255,9 @@ fn check_never_approves_a_file_that_has_failed_to_load() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs HAProxy and earlier releases"]
+#[ignore = "in test-all; needs HAProxy and older releases"]
 fn the_load_balancer_survives_a_rollback_to_0_9_and_another_upgrade() {
-    let program = shell_quote(release_build("44b1745f"));
+    let program = shell_quote(release_build("0.9.0"));
     let released_connect = format!("{program} --config node.toml {CONNECT}");
     let site = single_node();
     site.write(5, "haproxy.local.cfg", ADDITION);

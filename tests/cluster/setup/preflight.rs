@@ -241,7 +241,7 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs network namespaces"]
+#[ignore = "needs network namespaces"]
 fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42() {
     test_kit::in_private_network(|| {
         let site = Site::of_three();
@@ -270,7 +270,7 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
 }
 
 #[test]
-#[ignore = "in test-rest; needs network namespaces"]
+#[ignore = "needs network namespaces"]
 fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
     test_kit::in_private_network(|| {
         let site = Site::of_three();
@@ -300,7 +300,7 @@ fn setup_looks_for_an_old_signer_before_it_restores_the_quorum_r42() {
 }
 
 #[test]
-#[ignore = "in test-rest; needs network namespaces"]
+#[ignore = "needs network namespaces"]
 fn an_edit_runs_the_preflight_check_only_if_it_opens_something_r49() {
     test_kit::in_private_network(|| {
         let site = Site::new();

@@ -5,7 +5,7 @@
 # see no other test's signers, and leave no processes behind.
 set -eu
 if [ $$ != 1 ]; then
-	echo 'this script needs its own namespaces; run: make test-all ONLY=invocations' >&2
+	echo 'this script needs its own namespaces; run: make test ONLY=invocations' >&2
 	exit 1
 fi
 

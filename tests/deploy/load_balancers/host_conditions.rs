@@ -133,7 +133,7 @@ async fn signs_in_every_condition(world: &World, disks: &[Mount]) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs FUSE and HAProxy"]
+#[ignore = "needs FUSE and HAProxy"]
 async fn a_condition_on_all_nodes_loses_no_signature() {
     let (mut world, disks) = create_world().await;
     world.cluster.start().await.unwrap();
@@ -142,7 +142,7 @@ async fn a_condition_on_all_nodes_loses_no_signature() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs FUSE and HAProxy"]
+#[ignore = "needs FUSE and HAProxy"]
 async fn a_condition_on_a_single_node_loses_no_signature() {
     let (mut world, disks) = create_world().await;
     world.start(1);

@@ -36,7 +36,7 @@ fn collect_files(dir: &Path, files: &mut Vec<PathBuf>) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn copied_imported_and_sealed_keys_sign_on_three_hsms() {
     let module = softhsm();
     let mut world = World::of(&[Curve::Ed25519]).await;

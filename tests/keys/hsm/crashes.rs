@@ -41,7 +41,7 @@ async fn one_signature_is_released_wherever_the_leader_dies_r31() {
 
 /// Models a migration to HSMs: two nodes use tokens, while the third still uses key files.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn one_signature_is_released_with_tokens_and_key_files_r31() {
     let mut shimmed = Shimmed::with(&[1, 2], &CURVES, "recorded", "").await;
     crash_at_every_point(&mut shimmed).await;

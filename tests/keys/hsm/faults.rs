@@ -72,7 +72,7 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
 
 /// The next leader answers the request before its deadline.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn a_request_is_signed_while_the_leaders_token_hangs_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -101,7 +101,7 @@ async fn a_request_is_signed_while_the_leaders_token_hangs_r30() {
 /// The same leader answers the request after a crash, a lost session, a failed device, and an error
 /// after the signature was made.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn one_module_failure_only_delays_a_request_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let failures = [
@@ -174,7 +174,7 @@ async fn an_invalid_signature_is_never_released_r29() {
 /// The node tries a wrong PIN only once, even across restarts, so that it can't lock the token.
 /// Once the PIN is corrected, the node signs again without a restart.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -234,7 +234,7 @@ async fn wait_for_pin_error(world: &World, start: usize) {
 
 /// A network HSM can come up after the node. The node keeps reconnecting, but logs in only once.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn a_node_waits_for_a_token_that_starts_late_r28() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -269,7 +269,7 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
 /// This happens when all nodes share an HSM. The status must be 502, the only one that Octez
 /// retries.
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn a_restart_of_all_tokens_loses_no_request_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -311,7 +311,7 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn a_request_fails_with_a_reason_if_no_token_is_left() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);

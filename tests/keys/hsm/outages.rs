@@ -46,7 +46,7 @@ impl Shimmed {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn every_key_signs_again_after_an_outage_of_all_hsms_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let keys = shimmed.world.cluster.keys().to_vec();
@@ -115,7 +115,7 @@ async fn every_key_signs_again_after_an_outage_of_all_hsms_r28() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs SoftHSM"]
+#[ignore = "needs SoftHSM"]
 async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     let shimmed = Shimmed::everywhere(&CURVES).await;
     let world = &shimmed.world;

@@ -1,8 +1,36 @@
-//! Access to `tests/released`, which records the interfaces and stored data of each release.
+//! Access to earlier releases: their binaries, and the interfaces and stored data that
+//! `tests/released` records.
 
-use std::fs;
+mod table;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
+
+include!(concat!(env!("OUT_DIR"), "/release_scripts.rs"));
+
+/// What a test needs if it names a version. CI compiles only the newest release, so `run-tests`
+/// fails such a test unless it is in `make test-all`.
+pub const OLDER_RELEASES: &str = "older releases";
+
+/// Returns the versions from which a running cluster can be upgraded, oldest first.
+pub fn rolling_upgrade_versions() -> Vec<&'static str> {
+    let numbered = table::rows().filter(|(version, commit)| version != commit);
+    numbered.map(|(version, _)| version).collect()
+}
+
+/// Returns the `quorate` of a release, where `tests/scripts/earlier-build.sh` puts it. The error says
+/// how to build it.
+pub fn binary(version: &str) -> Result<PathBuf, String> {
+    let Some((_, commit)) = table::rows().find(|(listed, _)| *listed == version) else {
+        panic!("{version} is missing from tests/compatibility/releases.txt");
+    };
+
+    env::var_os("CACHE")
+        .map(|cache| Path::new(&cache).join(format!("quorate-{commit}")))
+        .filter(|binary| binary.exists())
+        .ok_or_else(|| format!("`make test ONLY=NAME RELEASES={version}` builds {version} first"))
+}
 
 /// Returns the folder of each released version.
 pub fn releases() -> Vec<PathBuf> {

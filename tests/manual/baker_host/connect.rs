@@ -36,7 +36,7 @@ pub(super) fn assert_contains_all(output: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Secp256k1);
@@ -115,7 +115,7 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_stopped_baker_of_octez_manager_is_found() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -148,7 +148,7 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_signer_of_tezbake_is_found_and_stopped() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -191,7 +191,7 @@ async fn the_signer_of_tezbake_is_found_and_stopped() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn connect_rejects_untrusted_programs_and_substituted_public_keys() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -233,7 +233,7 @@ async fn connect_rejects_untrusted_programs_and_substituted_public_keys() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_second_baker_needs_its_own_authorized_key() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -343,7 +343,7 @@ fn quoted_client_commands() -> BTreeSet<String> {
 
 /// Covers the commands quoted in prose and messages. The other tests run the shell blocks.
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn octez_client_accepts_every_command_in_docs_and_messages() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);

@@ -26,7 +26,7 @@ async fn connected_host(files: &[(&str, &str)]) -> BakerHost {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn an_upgrade_replaces_only_an_uncustomized_unit_and_never_restarts_it() {
     let host = connected_host(&[
         ("postinst", include_str!("../../../deploy/debian/postinst")),
@@ -88,7 +88,7 @@ fn start_name_server(host: &BakerHost, name_server: &str, address: &str) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root, systemd-nspawn and dnsmasq"]
+#[ignore = "needs root, systemd-nspawn and dnsmasq"]
 async fn the_follower_resolves_host_names_and_haproxy_does_without_it() {
     test_kit::need("dnsmasq");
     let host = connected_host(&[

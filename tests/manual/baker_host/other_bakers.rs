@@ -73,7 +73,7 @@ fn assert_not_connected(output: &str, reason: &str) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_new_baker_does_not_vouch_for_an_old_one_on_the_same_wallet() {
     let host = enrolled_baker().await;
     let old = start_in_terminal(&host);
@@ -95,7 +95,7 @@ async fn a_new_baker_does_not_vouch_for_an_old_one_on_the_same_wallet() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn naming_the_wrong_wallet_leaves_the_running_bakers_signer_enabled() {
     let host = enrolled_baker().await;
     enable_unit(
@@ -122,7 +122,7 @@ async fn naming_the_wrong_wallet_leaves_the_running_bakers_signer_enabled() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn stopped_bakers_that_start_at_boot_are_reported_next_to_a_connected_one() {
     let host = connected_baker().await;
     host.paste("echo 'exec octez-baker -d /var/tezos/old run remotely' >/opt/start");
@@ -149,7 +149,7 @@ async fn stopped_bakers_that_start_at_boot_are_reported_next_to_a_connected_one(
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_retired_baker_is_not_revived_and_a_duplicate_fails_the_check() {
     let host = connected_baker().await;
     host.paste("systemctl disable --now $BAKER && cp -a $WALLET /var/tezos/new");
@@ -173,7 +173,7 @@ async fn a_retired_baker_is_not_revived_and_a_duplicate_fails_the_check() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_wallet_without_a_running_baker_is_not_connected() {
     let host = connected_baker().await;
     host.paste("cp -a $WALLET /var/tezos/idle");
@@ -194,7 +194,7 @@ async fn a_wallet_without_a_running_baker_is_not_connected() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_replaced_key_does_not_vouch_for_its_successor() {
     let host = enrolled_baker().await;
     let next = host.paste("grep -o 'tz1[^\"]*' /srv/next/public_key_hashs");
@@ -209,7 +209,7 @@ async fn a_replaced_key_does_not_vouch_for_its_successor() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_general_purpose_unit_is_never_restarted() {
     let host = enrolled_baker().await;
     host.paste("echo exec octez-baker -d $WALLET run remotely >/opt/start");

@@ -35,7 +35,7 @@ async fn baker_with_config_file() -> BakerHost {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_signer_is_disabled_only_once_every_bakers_wallet_is_known() {
     let host = baker_with_config_file().await;
 
@@ -68,7 +68,7 @@ async fn the_signer_is_disabled_only_once_every_bakers_wallet_is_known() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_signer_stays_on_until_its_baker_has_restarted() {
     let host = baker_with_config_file().await;
     host.paste("mv /etc/baker.json /etc/moved.json");
@@ -88,7 +88,7 @@ async fn the_signer_stays_on_until_its_baker_has_restarted() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_copied_wallet_leads_to_its_original_even_with_a_short_path() {
     let host = enrolled_baker().await;
     host.paste(
@@ -104,7 +104,7 @@ async fn a_copied_wallet_leads_to_its_original_even_with_a_short_path() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn settings_that_would_stop_the_baker_later_fail_the_check() {
     let host = connected_baker().await;
     let restart_with = |settings: &str| {
@@ -133,7 +133,7 @@ async fn settings_that_would_stop_the_baker_later_fail_the_check() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn what_cannot_be_inspected_does_not_pass() {
     let host = connected_baker().await;
     assert_contains_all(&host.check(), &[NO_OTHER_SIGNER]);

@@ -25,7 +25,7 @@ fn bake_with_script(host: &BakerHost, script: &str) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -75,7 +75,7 @@ async fn a_unit_that_runs_several_programs_is_left_to_the_operator() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_that_is_bound_to_signatory_is_not_started() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -112,7 +112,7 @@ async fn a_baker_that_is_bound_to_signatory_is_not_started() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn every_command_finds_the_tezsign_unit() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -136,7 +136,7 @@ async fn every_command_finds_the_tezsign_unit() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -183,7 +183,7 @@ async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_dal_binding_survives_a_restart_of_the_packaged_baker() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -214,7 +214,7 @@ async fn the_dal_binding_survives_a_restart_of_the_packaged_baker() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_package_upgrade_adopts_an_existing_load_balancer() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -263,7 +263,7 @@ async fn enrolled_baker() -> BakerHost {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_shared_unit_stays_enabled_while_its_baker_is_down() {
     let host = enrolled_baker().await;
     bake_with_script(
@@ -280,7 +280,7 @@ async fn a_shared_unit_stays_enabled_while_its_baker_is_down() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn no_signer_is_disabled_for_a_guessed_wallet() {
     let host = enrolled_baker().await;
     bake_with_script(&host, "exec octez-signer launch socket signer 2>&1");
@@ -299,7 +299,7 @@ async fn no_signer_is_disabled_for_a_guessed_wallet() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_unit_that_depends_on_the_packaged_baker_keeps_running() {
     let host = enrolled_baker().await;
     host.paste("systemd-run --unit watcher -p PartOf=octez-baker.service /bin/sleep infinity");
@@ -308,7 +308,7 @@ async fn a_unit_that_depends_on_the_packaged_baker_keeps_running() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
     let host = enrolled_baker().await;
     host.paste("quorate connect 127.0.0.2 --yes");
@@ -322,7 +322,7 @@ async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn one_signing_key_does_not_vouch_for_a_key_that_was_imported_later() {
     let host = enrolled_baker().await;
     host.paste("quorate connect 127.0.0.2 --yes");
@@ -339,7 +339,7 @@ async fn one_signing_key_does_not_vouch_for_a_key_that_was_imported_later() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_follow_service_is_not_installed_from_a_user_writable_path() {
     let host = enrolled_baker().await;
     let output =
@@ -352,7 +352,7 @@ async fn the_follow_service_is_not_installed_from_a_user_writable_path() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);
@@ -380,7 +380,7 @@ async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs root and systemd-nspawn"]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_wrapped_signer_and_a_retired_alias_are_named_without_failing_the_check() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);

@@ -14,7 +14,7 @@ use crate::support::world::{CHAIN, World, attestation, level_round};
 const DELEGATE: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
 #[tokio::test]
-#[ignore = "in test-rest; needs Chromium"]
+#[ignore = "needs Chromium"]
 async fn every_node_shows_what_was_due_signed_and_missed() {
     let first = 2 * CYCLE - 20;
     let mut bakery = Bakery::start(Curve::Bls12_381, first + 2, "").await;

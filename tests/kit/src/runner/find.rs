@@ -10,11 +10,10 @@ use serde_json::Value;
 use crate::Result;
 use crate::plan;
 use crate::process::Test;
-use crate::suite::{Class, Suite};
+use crate::suite::{self, Class, Suite};
 
-/// Builds and lists the tests in `suite` whose names contain one of the `filters`, or all of them
-/// without filters. `programs` is the directory of our binaries, and the fault-injection tests
-/// write to `results`.
+/// Builds and lists the tests that [`select`] chooses. `programs` is the directory of our binaries,
+/// and the fault-injection tests write to `results`.
 pub(crate) fn all(
     suite: Suite,
     filters: &[String],
@@ -23,9 +22,11 @@ pub(crate) fn all(
 ) -> Result<Vec<Test>> {
     // The mutants need a second build of the whole node, for which CI has no time. For the same
     // reason, a filtered run only includes them on request.
-    let wants_mutants =
-        filters.is_empty() || filters.iter().any(|filter| filter.contains("mutant"));
-    let has_mutants = suite == Suite::All && wants_mutants;
+    let has_mutants = if filters.is_empty() {
+        suite == Suite::All
+    } else {
+        filters.iter().any(|filter| filter.contains("mutant"))
+    };
 
     // Build the mutants first, so that the normal build overwrites their `quorate-chaos` binary.
     let mut tests = Vec::new();
@@ -41,20 +42,26 @@ pub(crate) fn all(
     tests.push(Test::new("examples in doc comments", "cargo", doc));
     tests.push(report(&programs.join("quorate-chaos"), results));
     plan::check(tests.iter().map(|test| test.name.as_str()))?;
+    suite::check(tests.iter().map(|test| (test.name.as_str(), test.class)))?;
 
-    tests.retain(|test| {
-        filters.is_empty() || filters.iter().any(|filter| test.name.contains(filter))
+    select(tests, suite, filters)
+}
+
+/// Keeps the tests of any suite whose names contain one of the `filters`, or without filters, those
+/// in `suite`.
+fn select(mut tests: Vec<Test>, suite: Suite, filters: &[String]) -> Result<Vec<Test>> {
+    if filters.is_empty() {
+        tests.retain(|test| suite.has(test.class));
+        return Ok(tests);
+    }
+
+    tests.retain(|test| match test.name.as_str() {
+        // The report fails without the results of the scenarios, so it must not match by accident.
+        plan::REPORT => filters.contains(&test.name),
+        name => filters.iter().any(|filter| name.contains(filter)),
     });
     if tests.is_empty() {
         return Err(format!("no test's name contains any of {filters:?}").into());
-    }
-
-    tests.retain(|test| suite.has(test.class));
-    if tests.is_empty() {
-        return Err(
-            "the matching tests belong to another suite; use `make test-all` with the same ONLY"
-                .into(),
-        );
     }
     Ok(tests)
 }
@@ -91,10 +98,11 @@ fn build_tests(selection: &str) -> Result<Vec<Test>> {
             let options = ["--exact", "--include-ignored", "--nocapture", &name];
             let mut test = Test::new(format!("{target}::{name}"), program, options);
             test.dir = Path::new(manifest).with_file_name("");
-            if ignored.contains(&name) {
-                let reason = reasons.get(&name).map_or("", String::as_str);
-                test.class = Class::parse(reason).map_err(|error| format!("{name}: {error}"))?;
-            }
+
+            let reason = reasons.get(&name).map_or("", String::as_str);
+            let ignore_reason = ignored.contains(&name).then_some(reason);
+            test.class =
+                Class::of(&test.name, ignore_reason).map_err(|error| format!("{name}: {error}"))?;
             tests.push(test);
         }
     }
@@ -154,4 +162,52 @@ fn output(command: &mut Command) -> Result<String> {
         return Err(format!("{command:?} failed with {}", output.status).into());
     }
     Ok(String::from_utf8(output.stdout)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(suite: Suite, filters: &[&str]) -> Result<Vec<String>> {
+        let tests = [
+            ("rules::reports_a_conflict", Suite::Quick),
+            ("e2e::reports_an_outage", Suite::Rest),
+            ("e2e::upgrades", Suite::All),
+            (plan::REPORT, Suite::Rest),
+        ];
+        let tests = tests.map(|(name, suite)| {
+            let mut test = Test::new(name, "true", [""]);
+            test.class.suite = suite;
+            test
+        });
+
+        let filters: Vec<_> = filters.iter().map(ToString::to_string).collect();
+        let tests = select(tests.into(), suite, &filters)?;
+        Ok(tests.into_iter().map(|test| test.name).collect())
+    }
+
+    #[test]
+    fn a_filter_finds_tests_in_every_suite() {
+        assert_eq!(
+            selected(Suite::Quick, &[]).unwrap(),
+            ["rules::reports_a_conflict"]
+        );
+        assert_eq!(
+            selected(Suite::Quick, &["outage", "upgrade"]).unwrap(),
+            ["e2e::reports_an_outage", "e2e::upgrades"]
+        );
+        selected(Suite::All, &["misspelled"]).unwrap_err();
+    }
+
+    #[test]
+    fn a_filter_selects_the_report_only_by_its_full_name() {
+        assert_eq!(
+            selected(Suite::All, &["report"]).unwrap(),
+            ["rules::reports_a_conflict", "e2e::reports_an_outage"]
+        );
+        assert_eq!(
+            selected(Suite::All, &[plan::REPORT]).unwrap(),
+            [plan::REPORT]
+        );
+    }
 }

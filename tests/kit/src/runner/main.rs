@@ -35,7 +35,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 #[derive(Debug, Parser)]
 struct Args {
     suite: Suite,
-    /// Run only tests whose name contains one of these texts
+    /// Instead, run the tests of any suite whose name contains one of these texts
     only: Vec<String>,
     /// How many tests to run at the same time [default: it depends on the cores]
     #[arg(long)]

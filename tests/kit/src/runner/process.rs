@@ -139,11 +139,10 @@ impl Running {
     }
 
     fn outcome_after_success(&self) -> io::Result<Outcome> {
-        if !self.test.class.has_needs
-            && let Some(needs) = read_list(&needs(&self.log))?
-        {
+        let needs = read_list(&needs(&self.log))?;
+        if let Some(missing) = needs.and_then(|needs| self.test.class.missing_attribute(&needs)) {
             return Ok(Outcome::Failed(format!(
-                "mark this test with #[ignore = \"needs {needs}\"]"
+                "mark this test with #[ignore = \"{missing}\"]"
             )));
         }
         Ok(read_list(&skips(&self.log))?.map_or(Outcome::Passed, Outcome::Skipped))
