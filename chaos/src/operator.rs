@@ -63,7 +63,7 @@ pub struct Args {
     /// Executable to test [default: `quorate` in the same directory as this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Executable of Quorate 0.6.0, for upgrade steps [default: the one that `make` has built]
+    /// Executable of Quorate 0.6.0, for upgrade steps [default under `make`: the cached one]
     #[arg(long, value_name = "PATH")]
     earlier: Option<PathBuf>,
     /// Also keep the logs of runs that pass

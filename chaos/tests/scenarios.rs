@@ -162,7 +162,7 @@ impl Scenario {
         let mut command = quorate_chaos();
         command.args(["operator", "--steps", steps]);
 
-        // An `earlier` step runs a release that only `make test-all` compiles.
+        // An `earlier` step runs a release that CI doesn't compile.
         let suite = if steps.contains("earlier") {
             IN_ALL
         } else {

@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(writeln!(io::stdout(), "{signature}")?)
 }
 
-/// Has the key at `address` sign a message, which begins with its magic byte.
+/// Requests a signature from the key at `address`. The message begins with its magic byte.
 async fn sign(
     nodes: &[String],
     authorized_key: SecretKey,

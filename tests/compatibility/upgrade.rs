@@ -25,10 +25,11 @@ async fn a_rolling_upgrade_loses_no_request_r34() {
 async fn a_rolling_upgrade_from_any_older_release_loses_no_request_r34() {
     let mut older = rolling_upgrade_versions();
     older.pop();
+    let builds: Vec<_> = older.into_iter().map(release_build).collect();
 
-    for version in older {
-        println!("{version}");
-        upgrade_in_both_orders(&release_build(version)).await;
+    for earlier in builds {
+        println!("{}", earlier.display());
+        upgrade_in_both_orders(&earlier).await;
     }
 }
 

@@ -29,7 +29,12 @@ pub fn binary(version: &str) -> Result<PathBuf, String> {
     env::var_os("CACHE")
         .map(|cache| Path::new(&cache).join(format!("quorate-{commit}")))
         .filter(|binary| binary.exists())
-        .ok_or_else(|| format!("`make test ONLY=NAME RELEASES={version}` builds {version} first"))
+        .ok_or_else(|| {
+            format!(
+                "`make test ONLY=NAME RELEASES={version}` builds {version}, and \
+                 `make test-all ONLY=NAME` builds every release"
+            )
+        })
 }
 
 /// Returns the folder of each released version.

@@ -9,7 +9,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(1800);
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";
 
-/// The tests in a separate build, which only `make test-all` compiles.
+/// The tests in a separate build, which most runs leave out.
 const MUTANTS: &str = "mutants::";
 
 const BURST: &str = "e2e::deploy::load_balancers::haproxy_queues_a_burst";
