@@ -11,6 +11,7 @@ use chaos::sim::saved_seed::{self, SavedSeed};
 use chaos::sim::schedule::{Outcome, Schedule};
 use chaos::sim::theme::{DRILL_COUNT, Theme};
 use clap::ValueEnum as _;
+use rules::mutant::Mutant;
 
 const SPAN: Duration = Duration::from_secs(10);
 
@@ -119,6 +120,37 @@ fn every_saved_seed_upholds_all_invariants() {
             outcome.is_ok(),
             "{name} ({}): {}",
             saved.description,
+            failures(&outcome)
+        );
+    }
+}
+
+/// CI doesn't search for the mutants, but it must be able to catch a real bug of the same kind. Its
+/// other seeds of these themes miss the mutant that is named beside each schedule.
+#[test]
+#[ignore = "in test-rest"]
+fn every_seed_that_a_mutant_depends_on_upholds_all_invariants() {
+    let schedules = [
+        (Theme::Bakers, 54, Mutant::LaterLevelIgnored),
+        (Theme::Drills, 24, Mutant::SearchConfirmsLeader),
+        (Theme::Elections, 5, Mutant::OwnSignatureAccused),
+        (Theme::Operators, 3, Mutant::RecordNotGated),
+        (Theme::Restarts, 21, Mutant::RestartTrustsPageCache),
+        (Theme::Traitor, 3, Mutant::OperationWithShare),
+        (Theme::Traitor, 4, Mutant::PartBeforeApplied),
+    ];
+
+    for (theme, seed, mutant) in schedules {
+        let schedule = Schedule {
+            seed,
+            fault_duration: SPAN,
+            theme: Some(theme),
+        };
+
+        let outcome = schedule.run();
+        assert!(
+            outcome.is_ok(),
+            "{theme:?} seed {seed}, which catches {mutant:?}: {}",
             failures(&outcome)
         );
     }
