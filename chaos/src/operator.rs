@@ -145,7 +145,7 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let needs_earlier = runs.iter().any(|(_, steps)| steps.has(Verb::Earlier));
     if needs_earlier && programs.earlier.is_none() {
         return Ok(test_kit::record_skip(&format!(
-            "no earlier program; use --earlier, or `make test ONLY=NAME RELEASES={EARLIER_VERSION}`"
+            "no earlier program; use --earlier, or add RELEASES={EARLIER_VERSION} to `make test`"
         )));
     }
     if let Some(reason) = run::missing_prerequisite() {

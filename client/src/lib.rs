@@ -13,10 +13,16 @@
 //! # Example
 //!
 //! This program, `examples/sign.rs`, requests one signature from a cluster that requires request
-//! authentication, as one from the installation guide does. It needs the secret half of an
-//! *authorized key*, whose public half you add to the baking key's policy with
-//! `quorate key edit ADDRESS --add-authorized-key edpk...`. The client runs on Tokio, so the
-//! program also depends on `tokio`, with the features `macros` and `rt-multi-thread`.
+//! authentication, as one from the installation guide does. It reads the message as raw bytes, and
+//! the secret half of an *authorized key* as text, such as `edsk...`. Any new Tezos key will do, once
+//! you have added its public half to the baking key's policy on a node:
+//!
+//! ```sh
+//! quorate key edit ADDRESS --add-authorized-key edpk...
+//! ```
+//!
+//! The client runs on Tokio, so the program also depends on `tokio`, with the features `macros` and
+//! `rt-multi-thread`.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/sign.rs")]

@@ -36,7 +36,7 @@ async fn the_example_signs_only_with_the_authorized_key() {
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     let refusal = sign_until_decided(&stranger).await;
     assert!(
-        matches!(refusal, Err(ClientError::ErrorResponse { status: 401, .. })),
+        matches!(refusal, Err(ClientError::ErrorResponse { status: 403, .. })),
         "{refusal:?}"
     );
 

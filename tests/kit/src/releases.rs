@@ -31,8 +31,8 @@ pub fn binary(version: &str) -> Result<PathBuf, String> {
         .filter(|binary| binary.exists())
         .ok_or_else(|| {
             format!(
-                "`make test ONLY=NAME RELEASES={version}` builds {version}, and \
-                 `make test-all ONLY=NAME` builds every release"
+                "add RELEASES={version} to `make test` to build {version}, or use `make test-all` \
+                 to build every release"
             )
         })
 }
