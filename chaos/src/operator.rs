@@ -63,7 +63,7 @@ pub struct Args {
     /// Executable to test [default: `quorate` in the same directory as this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Executable of Quorate 0.6.0, for upgrade steps [default under `make`: the cached one]
+    /// Executable of Quorate 0.6.0, for upgrade steps [default: in `$CACHE`, which `make` sets]
     #[arg(long, value_name = "PATH")]
     earlier: Option<PathBuf>,
     /// Also keep the logs of runs that pass
@@ -145,7 +145,7 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let needs_earlier = runs.iter().any(|(_, steps)| steps.has(Verb::Earlier));
     if needs_earlier && programs.earlier.is_none() {
         return Ok(test_kit::record_skip(&format!(
-            "no earlier program; use --earlier, or add RELEASES={EARLIER_VERSION} to `make test`"
+            "no earlier program; use --earlier, or `make test RELEASES={EARLIER_VERSION} ONLY=...`"
         )));
     }
     if let Some(reason) = run::missing_prerequisite() {

@@ -125,11 +125,11 @@ fn every_saved_seed_upholds_all_invariants() {
     }
 }
 
-/// CI doesn't search for the mutants, but it must be able to catch a real bug of the same kind. Its
-/// other seeds of these themes miss the mutant that is named beside each schedule.
+/// Each schedule catches a mutant that CI's other seeds of that theme miss. CI doesn't build the
+/// mutants, but would fail here if someone introduced such a bug by accident.
 #[test]
 #[ignore = "in test-rest"]
-fn every_seed_that_a_mutant_depends_on_upholds_all_invariants() {
+fn every_seed_that_exposes_a_rare_bug_upholds_all_invariants() {
     let schedules = [
         (Theme::Bakers, 54, Mutant::LaterLevelIgnored),
         (Theme::Drills, 24, Mutant::SearchConfirmsLeader),

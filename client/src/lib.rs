@@ -12,10 +12,13 @@
 //!
 //! # Example
 //!
-//! This program, `examples/sign.rs`, requests one signature from a cluster that requires request
-//! authentication, as one from the installation guide does. It reads the message as raw bytes, and
-//! the secret half of an *authorized key* as text, such as `edsk...`. Any new Tezos key will do, once
-//! you have added its public half to the baking key's policy on a node:
+//! The program below, `examples/sign.rs`, reads a message as raw bytes and requests a signature. A
+//! cluster from the installation guide requires request authentication, so the program also reads the
+//! secret half of an *authorized key*, as text such as `edsk...`.
+//!
+//! Try it on a test cluster, such as `quorate dev`. An authorized key can request anything that the
+//! policy allows, and signing a consensus message raises the high watermark, which can make a
+//! cluster refuse your baker. To authorize a new Tezos key, run this on any node:
 //!
 //! ```sh
 //! quorate key edit ADDRESS --add-authorized-key edpk...

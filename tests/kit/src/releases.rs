@@ -31,8 +31,8 @@ pub fn binary(version: &str) -> Result<PathBuf, String> {
         .filter(|binary| binary.exists())
         .ok_or_else(|| {
             format!(
-                "add RELEASES={version} to `make test` to build {version}, or use `make test-all` \
-                 to build every release"
+                "select this test with `make test RELEASES={version} ONLY=...` to build {version}, \
+                 or with `make test-all ONLY=...` to build every release"
             )
         })
 }
