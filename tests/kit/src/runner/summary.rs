@@ -61,7 +61,7 @@ impl Summary {
     }
 
     pub(crate) fn is_ok(&self) -> bool {
-        self.failed.is_empty() && self.not_started() == 0
+        self.failed.is_empty() && self.not_started() == 0 && !self.skipped_everything()
     }
 
     /// Formats the summary. `.ci/run` parses its last line.
@@ -74,6 +74,9 @@ impl Summary {
         lines.extend(self.failed.iter().map(|test| format!("FAILED: {test}")));
         if self.not_started() > 0 {
             lines.push(format!("{} tests did not start", self.not_started()));
+        }
+        if self.skipped_everything() {
+            lines.push("FAILED: every test was skipped".to_owned());
         }
 
         let [all, build, tests] = [build + tests, build, tests].map(minutes);
@@ -92,6 +95,10 @@ impl Summary {
 
     fn skipped(&self) -> usize {
         self.skipped.values().map(Vec::len).sum()
+    }
+
+    fn skipped_everything(&self) -> bool {
+        self.skipped() == self.planned
     }
 
     fn not_started(&self) -> usize {
@@ -146,6 +153,16 @@ mod tests {
         assert!(!summary.is_ok());
         let text = summary.text(time, time);
         assert!(text.ends_with("1 passed, 1 failed, 0 skipped"), "{text}");
+    }
+
+    #[test]
+    fn a_run_that_skipped_every_test_fails() {
+        let mut summary = with_a_skip(1, false);
+        summary.passed = 0;
+
+        assert!(!summary.is_ok());
+        let text = summary.text(Duration::ZERO, Duration::ZERO);
+        assert!(text.contains("every test was skipped"), "{text}");
     }
 
     #[test]
