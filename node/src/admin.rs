@@ -38,6 +38,7 @@ use crate::config::Config;
 use crate::facts::Observer;
 use crate::keys::Keyring;
 use crate::keys::delivery::Inbox;
+use crate::records::RecordExchange;
 
 /// The state shared by the socket's handlers and their background tasks.
 pub(crate) struct Admin {
@@ -45,13 +46,14 @@ pub(crate) struct Admin {
     keyring: Arc<Keyring>,
     config: Config,
     observer: Arc<Observer>,
+    records: Arc<RecordExchange>,
     invitation: Mutex<invitations::InvitationState>,
     inbox: tokio::sync::Mutex<Inbox>,
 }
 
 impl Admin {
     /// Loads any stored invitation, and registers with the cluster to receive keys from peers.
-    pub(crate) fn new(observer: Arc<Observer>) -> Arc<Self> {
+    pub(crate) fn new(observer: Arc<Observer>, records: Arc<RecordExchange>) -> Arc<Self> {
         let admin = Arc::new(Self {
             cluster: observer.cluster.clone(),
             keyring: Arc::clone(&observer.keyring),
@@ -61,6 +63,7 @@ impl Admin {
             )),
             inbox: tokio::sync::Mutex::default(),
             observer,
+            records,
         });
 
         admin.observer.diagnostics.lock().invitation = admin.invitation();

@@ -7,12 +7,10 @@
 mod clocks;
 mod diagnostics;
 mod file_check;
-mod files;
 mod host_report;
 mod keys;
 mod membership;
-mod record_files;
-mod records;
+mod monitor_state;
 mod remembered_nodes;
 mod roster;
 mod threshold_keys;
@@ -32,11 +30,9 @@ use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status, Topic};
 use tezos::PublicKeyHash;
 
 pub(crate) use self::clocks::leader_clock;
-pub(crate) use self::files::{Checksummed, load, store};
 pub use self::host_report::HostReport;
 pub(crate) use self::keys::granted_watermarks;
 pub use self::membership::{Membership, SignedMembership};
-use self::record_files::RecordFiles;
 use self::remembered_nodes::RememberedNodes;
 pub use self::remembered_nodes::{NodeNames, load_names};
 pub use self::roster::{Roster, RosterKey, RosterNode};
@@ -48,6 +44,7 @@ use crate::log_limiter::LogLimiter;
 use crate::metrics::{Faults, Metrics};
 use crate::peers::peer_table::PeerState;
 use crate::peers::transport::{CallError, FailureKind};
+use crate::records::Records;
 
 /// Gathers facts from the node's components, and exchanges diagnostics with its peers.
 #[derive(Debug)]
@@ -61,7 +58,7 @@ pub(crate) struct Observer {
     pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
     /// The value of [`Facts::lasting`], which comes from earlier statuses.
     pub(crate) lasting: Mutex<BTreeSet<Topic>>,
-    record_files: Mutex<RecordFiles>,
+    records: Records,
     remembered: Mutex<RememberedNodes>,
     file_check_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -72,17 +69,10 @@ impl Observer {
         cluster: Cluster,
         keyring: Arc<Keyring>,
         metrics: Arc<Metrics>,
+        records: Records,
     ) -> Arc<Self> {
         let diagnostics =
             diagnostics::DiagnosticsState::load(&config.data_dir, cluster.data_dir().fingerprint());
-
-        let record_files = RecordFiles::load(&config.data_dir);
-        let chain_monitor = ChainMonitor::default();
-        if let ClusterState::Bound(binding) = cluster.data_dir().identity().cluster() {
-            chain_monitor.merge(record_files.records_of(binding.cluster_id));
-        }
-        let source = chain_monitor.clone();
-        cluster.set_stop_record_source(Box::new(move |keys| source.stop_records(keys)));
 
         Arc::new(Self {
             config: config.clone(),
@@ -90,8 +80,8 @@ impl Observer {
             keyring,
             metrics,
             faults: Faults::default(),
-            chain_monitor,
-            record_files: Mutex::new(record_files),
+            chain_monitor: ChainMonitor::new(records.clone()),
+            records,
             remembered: Mutex::new(RememberedNodes::load(&config.data_dir)),
             lasting: Mutex::default(),
             file_check_lock: Arc::default(),
@@ -99,32 +89,27 @@ impl Observer {
         })
     }
 
-    /// Exchanges diagnostics and chain monitor records through status messages, until aborted.
+    /// Exchanges diagnostics through status messages, until aborted.
     pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
         let failure_log = LogLimiter::per_minute(1);
         let mut saved_nodes = self.remembered.lock().clone();
-        // A status message carries one batch of records, and this counter rotates through them.
-        for batch_number in 0.. {
+        loop {
             let view = self.cluster.view().borrow().clone();
             // Peers' diagnostics say how each threshold key is split. Store the newest splits.
             self.sync_threshold_keys(&view);
             self.publish_diagnostics(&view);
             self.remember_nodes(&view, NodeNames::new());
-            self.exchange_monitor_records(&view, batch_number);
-            for saved in [self.save_records(), self.save_nodes(&mut saved_nodes)] {
-                if let Err(error) = saved
-                    && failure_log.try_acquire()
-                {
-                    tracing::warn!(%error, "cannot save a file in the data directory; retrying");
-                }
+            self.publish_monitor_state(&view);
+            if let Err(error) = self.save_nodes(&mut saved_nodes)
+                && failure_log.try_acquire()
+            {
+                tracing::warn!(%error, "cannot save a file in the data directory; retrying");
             }
 
-            // A finding is saved at once, because it exists nowhere else yet.
-            tokio::select! {
-                biased;
-                () = self.chain_monitor.wait_for_finding() => {}
-                () = self.cluster.ticker().next(self.config.times.hello_interval) => {}
-            }
+            self.cluster
+                .ticker()
+                .next(self.config.times.hello_interval)
+                .await;
         }
     }
 
@@ -200,7 +185,7 @@ impl Observer {
             faults: self.own_faults(),
             enrolled,
             lasting,
-            contradicting_nodes: self.chain_monitor.contradicting_nodes(),
+            contradicting_nodes: self.records.contradicting_nodes(),
             minute_ms: milliseconds(times.minute()),
             connect_command: self.config.baker.map(|_| self.config.connect_command()),
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),

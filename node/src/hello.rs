@@ -27,8 +27,8 @@ use tezos::PublicKeyHash;
 use tezos::sanitize::single_line;
 
 pub(crate) use self::payloads::{
-    BakerReadiness, ChainMonitorRecords, ChainMonitorReport, Latency, SignatureRecord,
-    SigningHistory, VerifiedAnnouncement,
+    BakerReadiness, ChainMonitorReport, Latency, SharedRecords, SignatureRecord, SigningHistory,
+    VerifiedAnnouncement,
 };
 use crate::input::parse_untrusted_json;
 use crate::keys::device::FailedAttempt;

@@ -59,6 +59,7 @@ use crate::ops::health::{HealthFacts, Monitor};
 use crate::ops::{Ops, ProblemMetric, heartbeat_url, problem_watch, serve_ops};
 use crate::peers::join_protocol::SharedOperatorService;
 use crate::peers::tls_transport::TlsTransport;
+use crate::records::{RecordExchange, Records};
 use crate::run::audit::{AuditFile, reopen_audit};
 use crate::run::power::PowerGauges;
 use crate::sign::chain_head::ChainHead;
@@ -180,7 +181,8 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let drain = Drain::new(config.times.clone());
     let socket = config.admin_socket();
 
-    let observer = create_observer(&config, &cluster, &keyring, audit);
+    let exchange = RecordExchange::open(&config.data_dir, cluster.clone());
+    let observer = create_observer(&config, &cluster, &keyring, exchange.records(), audit);
     let metrics = Arc::clone(&observer.metrics);
     let faults = &observer.faults;
 
@@ -189,7 +191,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         &config.times,
         cluster.ticker(),
     );
-    let admin = Admin::new(Arc::clone(&observer));
+    let admin = Admin::new(Arc::clone(&observer), Arc::clone(&exchange));
     // From here on, the peer port passes join and drill requests to `admin`.
     operator_service.set(Arc::<Admin>::downgrade(&admin)).ok();
     let ops = Ops::new(
@@ -210,6 +212,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         .transpose()?;
 
     tasks.spawn(Arc::clone(&observer).exchange_diagnostics());
+    tasks.spawn(Arc::clone(&exchange).run(config.times.hello_interval));
     tasks.spawn(Arc::clone(&observer).check_files_daily());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     tasks.spawn(admin::back_up_changes(Arc::clone(&admin)));
@@ -224,14 +227,14 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         times: config.times,
         metrics,
         head,
-        chain_monitor: observer.chain_monitor.clone(),
+        records: exchange.records(),
     };
     tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
-    let cause = wait_and_drain(&observer, &drain, &mut signals).await?;
+    let cause = wait_and_drain(&cluster, &exchange, &drain, &mut signals).await?;
     tasks.shutdown().await;
-    if let Err(error) = observer.save_records() {
+    if let Err(error) = exchange.save() {
         tracing::warn!(%error, "cannot save a file in the data directory");
     }
     std::fs::remove_file(&socket).ok();
@@ -248,6 +251,7 @@ fn create_observer(
     config: &Config,
     cluster: &Cluster,
     keyring: &Arc<Keyring>,
+    records: Records,
     audit: Option<Arc<AuditFile>>,
 ) -> Arc<Observer> {
     let metrics = Arc::new(Metrics::default());
@@ -261,6 +265,7 @@ fn create_observer(
         cluster.clone(),
         Arc::clone(keyring),
         Arc::clone(&metrics),
+        records,
     );
     metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
 
@@ -334,12 +339,11 @@ enum StopCause {
 /// Waits for a reason to stop, then drains the node. A fatal error or a further signal cuts this
 /// short.
 async fn wait_and_drain(
-    observer: &Observer,
+    cluster: &Cluster,
+    exchange: &RecordExchange,
     drain: &Drain,
     signals: &mut Signals,
 ) -> Result<StopCause, ExitError> {
-    let cluster = &observer.cluster;
-
     // Watch for removal in a task. This function runs on the main thread, which would otherwise
     // wake up whenever the view changes.
     let mut removal = JoinSet::new();
@@ -350,7 +354,7 @@ async fn wait_and_drain(
         signal = signals.next() => StopCause::Signal(signal),
         Some(Ok(())) = removal.join_next() => StopCause::Removed,
         error = cluster.wait_for_fatal_error() => {
-            observer.report_if_history_lost(&error).await;
+            exchange.report_if_history_lost(&error).await;
             return Err(error);
         }
     };

@@ -19,7 +19,7 @@ const CLI_LAYERS: [&str; 10] = [
     "ui",
 ];
 
-const NODE_LAYERS: [&str; 22] = [
+const NODE_LAYERS: [&str; 24] = [
     "run",
     "admin",
     "ops",
@@ -27,6 +27,7 @@ const NODE_LAYERS: [&str; 22] = [
     "api",
     "chain_monitor",
     "sign",
+    "records",
     "cluster",
     "http",
     "peers",
@@ -36,6 +37,7 @@ const NODE_LAYERS: [&str; 22] = [
     "request",
     "config",
     "octez_node",
+    "side_file",
     "input",
     "log_limiter",
     "exit",

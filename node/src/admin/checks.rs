@@ -114,7 +114,7 @@ async fn gather_evidence(
 
     Evidence {
         chains,
-        stops: admin.observer.gather_stop_records(&keys).await,
+        stops: admin.records.gather_stop_records(&keys).await,
         claimed_elsewhere: Rival::keys_in_use(&admin.cluster.rivals()),
     }
 }

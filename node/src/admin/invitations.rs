@@ -26,7 +26,6 @@ use status::{NodeReport, Status};
 use tokio::sync::broadcast::Receiver;
 
 use super::Admin;
-use crate::facts::{Checksummed, load, store};
 use crate::keys::delivery::tokens;
 use crate::metrics::RequestOutcome;
 use crate::peers::invitation::{
@@ -35,6 +34,7 @@ use crate::peers::invitation::{
 use crate::peers::join_protocol::OperatorService;
 use crate::peers::probe::fetch_fingerprint;
 use crate::peers::resolver;
+use crate::side_file::{Checksummed, load, store};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESERVED_NAMES_MAX: usize = 64;

@@ -244,7 +244,7 @@ async fn propose(
                 let is_from_keys_file =
                     context.is_some_and(|context| context.intent.is_from_keys_file);
                 admin
-                    .observer
+                    .records
                     .note_command(&before, &command, is_from_keys_file)
                     .await;
             }
@@ -280,7 +280,7 @@ async fn stop_records(
     State(admin): State<Arc<Admin>>,
     Json(keys): Json<Vec<PublicKeyHash>>,
 ) -> Json<StopRecords> {
-    Json(admin.observer.gather_stop_records(&keys).await)
+    Json(admin.records.gather_stop_records(&keys).await)
 }
 
 /// Waits until no voter holds a grant from before `entry`, and reports those that still may at the

@@ -20,10 +20,10 @@ use super::message;
 use super::negotiation;
 use super::query::Query;
 use super::route::Route;
-use crate::chain_monitor::ChainMonitor;
 use crate::config::{PlainHttp, SignerApi};
 use crate::http::Handler;
 use crate::metrics::Metrics;
+use crate::records::Records;
 use crate::request::reply::{self, RefusalContext, Refused, Reply};
 use crate::request::{ClientAddress, SignRequest, SignerRequest};
 use crate::sign::SignPath;
@@ -40,7 +40,7 @@ pub struct SignerService {
     path: Arc<SignPath>,
     config: SignerApi,
     metrics: Arc<Metrics>,
-    chain_monitor: ChainMonitor,
+    records: Records,
 }
 
 impl SignerService {
@@ -48,13 +48,13 @@ impl SignerService {
         path: Arc<SignPath>,
         config: SignerApi,
         metrics: Arc<Metrics>,
-        chain_monitor: ChainMonitor,
+        records: Records,
     ) -> Arc<Self> {
         Arc::new(Self {
             path,
             config,
             metrics,
-            chain_monitor,
+            records,
         })
     }
 
@@ -256,7 +256,7 @@ impl SignerService {
             return unknown_key(key);
         }
 
-        self.chain_monitor.note_readiness(key, is_ready);
+        self.records.note_readiness(key, is_ready);
         reply::json(StatusCode::OK, &json!({ "ready": is_ready }))
     }
 

@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
-use crate::chain_monitor::ChainMonitor;
 use crate::config::{Config, SignerApi};
 use crate::http::{serve, tls::Certificate};
+use crate::records::Records;
 use crate::sign::tests::attestation;
 use crate::sign::tests::signer::TestSigner;
 use crate::sign::tests::world::{World, enrollment};
@@ -60,7 +60,7 @@ async fn start_server(change: impl FnOnce(&mut SignerApi)) -> TestServer {
         Arc::clone(&node.path),
         config.clone(),
         Arc::clone(&node.metrics),
-        ChainMonitor::default(),
+        Records::default(),
     );
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -97,7 +97,7 @@ impl<'a> Counter<'a> {
         let hashes: Vec<_> = replica.state().keys.keys().copied().collect();
         let poll = self.start_poll_if_due(&hashes).await;
         if poll.is_some() {
-            let tallies = self.chain_monitor.records().tallies;
+            let tallies = self.chain_monitor.records.all().tallies;
             self.inactive = InactiveKeys::choose(&replica.state(), &tallies);
         }
 
@@ -172,7 +172,7 @@ impl<'a> Counter<'a> {
 
         // Version 0 has never been stored.
         if tally != previous || tally.version == 0 {
-            self.store(hash, tally);
+            self.chain_monitor.records.update_tally(hash, tally);
         }
     }
 
@@ -315,14 +315,7 @@ impl<'a> Counter<'a> {
         let chain = chain_of(key, self.config.octez_node.as_ref())?;
         let activity = KeyActivity::new(hash, key, chain, state);
 
-        let known = self
-            .chain_monitor
-            .shared
-            .records
-            .lock()
-            .tallies
-            .get(&hash)
-            .cloned();
+        let known = self.chain_monitor.records.tally(hash);
         // A tally for a different chain starts over, but keeps the version so that it supersedes
         // the peers' copies.
         let version = match known {
@@ -345,19 +338,6 @@ impl<'a> Counter<'a> {
             ..Tally::new(chain, now_s, is_partial)
         };
         Some((tally, activity))
-    }
-
-    fn store(&self, hash: PublicKeyHash, mut tally: Tally) {
-        tally.version = tally.version.saturating_add(1);
-
-        // A newer copy may have arrived from a peer while we were waiting for octez-node.
-        let tallies = &mut self.chain_monitor.shared.records.lock().tallies;
-        if tallies
-            .get(&hash)
-            .is_none_or(|current| current.version <= tally.version)
-        {
-            tallies.insert(hash, tally);
-        }
     }
 }
 

@@ -53,7 +53,7 @@ impl Collector for ChainMonitorMetrics {
             return Ok(());
         };
 
-        let records = chain_monitor.records();
+        let records = chain_monitor.records.all();
         let levels = ByKey::<Gauge>::default();
         let denounced = ByKey::<Gauge>::default();
         for (hash, key) in &replica.state().keys {

@@ -92,7 +92,7 @@ impl ChainMonitor {
         let deadline = after(times.operator_deadline);
         loop {
             // Record the proof first, because the command can commit even if we never get a reply.
-            self.add_finding(hash, proof.clone());
+            self.records.add_finding(hash, proof.clone());
             let disable = OperatorCommand::Disable {
                 key: hash,
                 generation: proof.generation.saturating_sub(1),
@@ -125,8 +125,7 @@ impl ChainMonitor {
                 continue;
             }
 
-            let findings = self.shared.records.lock().findings.clone();
-            for (hash, proof) in findings {
+            for (hash, proof) in self.records.findings() {
                 self.close_level(hash, &proof, &cluster, &times).await;
             }
         }
@@ -148,9 +147,7 @@ impl ChainMonitor {
             match committed.map(|committed| committed.outcome) {
                 Ok(ApplyOutcome::Applied { generation }) => {
                     // Versions up to 0.8.0 drop a finding whose generation has passed.
-                    if let Some(finding) = self.shared.records.lock().findings.get_mut(&hash) {
-                        finding.generation = finding.generation.max(generation);
-                    }
+                    self.records.advance_finding(hash, generation);
                     return;
                 }
                 Ok(ApplyOutcome::Refused(Refusal::Generation { .. })) => {}

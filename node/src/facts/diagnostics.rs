@@ -17,10 +17,11 @@ use rules::names::NodeName;
 use status::{DrillHistory, Fault, NodeDiagnostics};
 use tokio::time::Instant;
 
-use super::{Observer, load, microseconds, milliseconds, store};
+use super::{Observer, microseconds, milliseconds};
 use crate::cluster::View;
 use crate::input::parse_untrusted_json;
 use crate::peers::invitation::Invitation;
+use crate::side_file::{load, store};
 
 /// How long a client is remembered after its last health check.
 const CLIENT_EXPIRY: Duration = Duration::from_secs(60);

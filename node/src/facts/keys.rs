@@ -1,4 +1,4 @@
-//! Combines the replicated state and the chain monitor's records into facts about each key.
+//! Combines the replicated state and the shared records into facts about each key.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,13 +9,13 @@ use status::{BakerMisses, Delegate, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
-use crate::hello::ChainMonitorRecords;
+use crate::hello::SharedRecords;
 use crate::hello::tally::{MissedAttestations, Tally, TallyPeriod};
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
     pub(super) fn enrolled_keys(&self, now_s: u64) -> BTreeMap<PublicKeyHash, KeyFacts> {
-        let records = self.chain_monitor.records();
+        let records = self.records.all();
         let Some(state) = self.cluster.replica().map(|replica| replica.state()) else {
             return BTreeMap::new();
         };
@@ -36,7 +36,7 @@ impl Observer {
 
 struct Sources<'a> {
     state: &'a StateRef<'a>,
-    records: &'a ChainMonitorRecords,
+    records: &'a SharedRecords,
     now_s: u64,
     /// The age at which a response from octez-node is ignored. Polls are a minute apart, so two and
     /// a half minutes allow for one that fails.

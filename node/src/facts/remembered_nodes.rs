@@ -11,10 +11,10 @@ use rules::member::Fingerprint;
 use rules::names::NodeName;
 use serde::{Deserialize, Serialize};
 
-use super::files::Format;
-use super::{Observer, load, store};
+use super::Observer;
 use crate::cluster::{Capabilities, View};
 use crate::peers::peer_table::PeerState;
+use crate::side_file::{Format, load, store};
 
 pub type NodeNames = BTreeMap<Fingerprint, NodeName>;
 

@@ -30,17 +30,17 @@ pub(crate) struct Latency {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct ChainMonitorReport {
-    pub(crate) records: ChainMonitorRecords,
+    pub(crate) records: SharedRecords,
     /// Why the chain monitor is currently unable to detect another signer.
     pub(crate) blind: Option<String>,
     /// Whether monitoring pings are configured. Only versions up to 0.6.0 read this.
     pub(crate) has_heartbeat: bool,
 }
 
-/// What the chain monitor has found and counted for each key.
+/// The records that the nodes share outside the log, or a batch of them.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct ChainMonitorRecords {
+pub(crate) struct SharedRecords {
     /// Evidence that another signer is using the key.
     pub(crate) findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
@@ -65,7 +65,7 @@ pub(crate) struct BakerReadiness {
     pub(crate) is_ready: bool,
 }
 
-impl ChainMonitorRecords {
+impl SharedRecords {
     /// Returns the number of pending denunciations for the baker of a key.
     pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
         self.tallies

@@ -115,7 +115,7 @@ fn golden_values() -> Extensions {
             ..NodeDiagnostics::default()
         }),
         chain_monitor: Some(ChainMonitorReport {
-            records: ChainMonitorRecords::default(),
+            records: SharedRecords::default(),
             blind: Some("offline".to_owned()),
             has_heartbeat: true,
         }),

@@ -12,13 +12,13 @@ use tokio_rustls::TlsAcceptor;
 
 use super::drain::Drain;
 use crate::api::SignerService;
-use crate::chain_monitor::ChainMonitor;
 use crate::cluster::Cluster;
 use crate::config::{SignerApi, Times};
 use crate::http;
 use crate::keys::Keyring;
 use crate::metrics::Metrics;
 use crate::ops::health::{ClusterMetrics, Monitor};
+use crate::records::Records;
 use crate::sign::SignPath;
 use crate::sign::chain_head::ChainHead;
 
@@ -33,7 +33,7 @@ pub struct Signing {
     /// The chain head that requested levels are checked against.
     pub head: ChainHead,
     /// Receives the baker hosts' reports.
-    pub chain_monitor: ChainMonitor,
+    pub records: Records,
 }
 
 impl Signing {
@@ -75,7 +75,7 @@ impl Signing {
             times,
             metrics,
             head,
-            chain_monitor,
+            records,
         } = self;
         let path = SignPath::new(
             cluster,
@@ -86,7 +86,7 @@ impl Signing {
             Arc::clone(&metrics),
             head,
         );
-        let service = SignerService::new(Arc::clone(&path), api, metrics, chain_monitor);
+        let service = SignerService::new(Arc::clone(&path), api, metrics, records);
         let mut in_progress = path.admission().in_progress();
 
         drain.set_in_progress(true);

@@ -1,4 +1,7 @@
-//! Wires up a node as `quorate node` does, but with the simulated interfaces.
+//! Wires up a node's cluster, sign path and mempool monitor, with the simulated interfaces.
+//!
+//! Unlike `quorate node`, a simulated node has no admin socket, reads no blocks, and neither
+//! exchanges nor saves its [`Records`]. End-to-end tests cover those parts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
 use node::ops::health::{HealthFacts, Monitor};
 use node::peers::transport::Transport;
+use node::records::Records;
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::chain_head::ChainHead;
 use raft_store::audit::AuditSink;
@@ -152,7 +156,7 @@ pub(super) async fn serve_signer(
         times,
         metrics: Arc::default(),
         head: ChainHead::default(),
-        chain_monitor: ChainMonitor::default(),
+        records: Records::default(),
     };
     // Simulated bakers call the service directly, so there is no listener.
     let serve = |service, mut stop: watch::Receiver<bool>| {

@@ -73,9 +73,10 @@ async fn race(
         assert_eq!(key.generation, 3, "a stop that holds must not be repeated");
     }
 
-    monitor.expire_findings(&state);
+    monitor.records.expire_findings(&state);
     let proof = monitor
-        .records()
+        .records
+        .all()
         .other_signer_proof(hash, key)
         .unwrap()
         .clone();

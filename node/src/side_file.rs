@@ -42,7 +42,7 @@ pub(crate) fn store(path: &Path, value: &impl Serialize) -> io::Result<()> {
 
 /// A `format` field that deserializes only if it has this number.
 #[derive(Debug, PartialEq)]
-pub(super) struct Format<const NUMBER: u16>;
+pub(crate) struct Format<const NUMBER: u16>;
 
 impl<const NUMBER: u16> Serialize for Format<NUMBER> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

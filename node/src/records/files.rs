@@ -1,4 +1,4 @@
-//! Stores the chain monitor's records, so that a restart neither clears an alarm nor raises one.
+//! Stores the records, so that a restart neither clears an alarm nor raises one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
-use super::files::{Checksummed, Format, load, store};
-use crate::hello::{BakerReadiness, ChainMonitorRecords};
+use crate::hello::{BakerReadiness, SharedRecords};
+use crate::side_file::{Checksummed, Format, load, store};
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
 struct StoredStops {
@@ -33,7 +33,7 @@ struct StoredReadiness {
 
 /// The files, with the contents that were last loaded or saved.
 #[derive(Debug)]
-pub(crate) struct RecordFiles {
+pub(super) struct RecordFiles {
     dir: PathBuf,
     findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     stops: Option<StoredStops>,
@@ -59,8 +59,8 @@ impl RecordFiles {
     }
 
     /// Returns the stored records, unless they are left over from another cluster.
-    pub(super) fn records_of(&self, cluster: ClusterId) -> ChainMonitorRecords {
-        let mut records = ChainMonitorRecords::default();
+    pub(super) fn records_of(&self, cluster: ClusterId) -> SharedRecords {
+        let mut records = SharedRecords::default();
         if let Some(readiness) = &self.readiness
             && readiness.cluster == cluster.to_string()
         {
@@ -80,11 +80,7 @@ impl RecordFiles {
     }
 
     /// Writes whatever has changed. After a failure, the next call tries again.
-    pub(super) fn save(
-        &mut self,
-        cluster: ClusterId,
-        records: ChainMonitorRecords,
-    ) -> io::Result<()> {
+    pub(super) fn save(&mut self, cluster: ClusterId, records: SharedRecords) -> io::Result<()> {
         // The findings go first, so that another cluster's are gone before this one is named.
         if records.findings != self.findings {
             let findings: BTreeMap<_, _> = records
@@ -143,7 +139,7 @@ mod tests {
     const FORMAT_1: &str = include_str!("stops-format-1.json");
     const CHECKSUMMED: &str = include_str!("stops-format-1-checksummed.json");
 
-    fn records() -> ChainMonitorRecords {
+    fn records() -> SharedRecords {
         let public_key: PublicKey = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
             .parse()
             .unwrap();
@@ -166,9 +162,9 @@ mod tests {
             true,
         );
         record.note_other_signer(4, ChainId::MAINNET, sighting);
-        ChainMonitorRecords {
+        SharedRecords {
             stops: [(key, record)].into(),
-            ..ChainMonitorRecords::default()
+            ..SharedRecords::default()
         }
     }
 

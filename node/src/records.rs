@@ -1,0 +1,179 @@
+//! The records that the nodes share outside the Raft log.
+//!
+//! There are up to four per key: a [stop record](StopRecord), a tally, a
+//! baker host's report and a *finding*, which is proof of another
+//! signer. A further one lists the nodes whose history contradicts the cluster's.
+//!
+//! Any node can add a record. `RecordExchange` spreads it through status messages, and saves
+//! everything but the tallies in side files.
+
+mod exchange;
+mod files;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rules::NodeId;
+use rules::change::{StopRecord, StopRecords};
+use rules::command::OperatorCommand;
+use rules::state::{EnrolledKey, State};
+use status::OtherSignerProof;
+use tezos::PublicKeyHash;
+use tokio::sync::Notify;
+
+pub(crate) use self::exchange::RecordExchange;
+use crate::hello::SharedRecords;
+use crate::hello::tally::Tally;
+
+/// This node's copy of the records. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub struct Records {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    records: Mutex<SharedRecords>,
+    new_finding: Notify,
+}
+
+impl Records {
+    /// Returns a copy of the records.
+    pub(crate) fn all(&self) -> SharedRecords {
+        self.shared.records.lock().clone()
+    }
+
+    /// Returns the nodes that have shut down because the cluster's history contradicts their own.
+    pub(crate) fn contradicting_nodes(&self) -> BTreeSet<NodeId> {
+        self.shared.records.lock().contradicting_nodes.clone()
+    }
+
+    /// Returns the stop records of these keys.
+    fn stop_records(&self, keys: &[PublicKeyHash]) -> StopRecords {
+        let records = self.shared.records.lock();
+        keys.iter()
+            .filter_map(|key| Some((*key, records.stops.get(key)?.clone())))
+            .collect()
+    }
+
+    /// Updates a key's stop record for an operator's command that has been applied.
+    fn note_command(
+        &self,
+        before: &EnrolledKey,
+        command: &OperatorCommand,
+        is_from_keys_file: bool,
+    ) {
+        let key = before.public_key.hash();
+        let stops = &mut self.shared.records.lock().stops;
+        let mut record = stops.remove(&key).unwrap_or_default();
+        record.note_command(before, command, is_from_keys_file);
+        if record != StopRecord::default() {
+            stops.insert(key, record);
+        }
+    }
+
+    /// Records a baker host's report on whether its baker can use an enrolled key.
+    pub(crate) fn note_readiness(&self, key: PublicKeyHash, is_ready: bool) {
+        let mut records = self.shared.records.lock();
+        let report = records.readiness.entry(key).or_default();
+        if report.is_ready != is_ready {
+            report.version = report.version.saturating_add(1);
+            report.is_ready = is_ready;
+        }
+    }
+
+    /// Waits until this node has found another signer.
+    async fn wait_for_finding(&self) {
+        self.shared.new_finding.notified().await;
+    }
+
+    /// Records proof of another signer, which raises an alarm.
+    pub(crate) fn add_finding(&self, key: PublicKeyHash, mut proof: OtherSignerProof) {
+        if let Some(record) = self.shared.records.lock().stops.get(&key) {
+            proof.generation = record.new_alarm_generation(proof.generation);
+        }
+
+        self.merge(SharedRecords {
+            findings: [(key, proof)].into(),
+            ..SharedRecords::default()
+        });
+        self.shared.new_finding.notify_one();
+    }
+
+    pub(crate) fn findings(&self) -> BTreeMap<PublicKeyHash, OtherSignerProof> {
+        self.shared.records.lock().findings.clone()
+    }
+
+    /// Carries a key's finding over to a later generation.
+    pub(crate) fn advance_finding(&self, key: PublicKeyHash, generation: u64) {
+        if let Some(finding) = self.shared.records.lock().findings.get_mut(&key) {
+            finding.generation = finding.generation.max(generation);
+        }
+    }
+
+    pub(crate) fn tally(&self, key: PublicKeyHash) -> Option<Tally> {
+        self.shared.records.lock().tallies.get(&key).cloned()
+    }
+
+    /// Stores the next version of a tally, unless a newer copy has arrived from a peer since the
+    /// caller read it.
+    pub(crate) fn update_tally(&self, key: PublicKeyHash, mut tally: Tally) {
+        tally.version = tally.version.saturating_add(1);
+
+        let tallies = &mut self.shared.records.lock().tallies;
+        if tallies
+            .get(&key)
+            .is_none_or(|current| current.version <= tally.version)
+        {
+            tallies.insert(key, tally);
+        }
+    }
+
+    /// Adopts any newer records.
+    fn merge(&self, other: SharedRecords) {
+        let mut own = self.shared.records.lock();
+        own.contradicting_nodes.extend(other.contradicting_nodes);
+
+        for (key, record) in other.stops {
+            own.stops.entry(key).or_default().merge(record);
+        }
+
+        for (key, proof) in other.findings {
+            let record = own.stops.entry(key).or_default();
+            record.note_other_signer(proof.generation, proof.chain, proof.sighting());
+
+            let known = own.findings.get(&key);
+            if known.is_none_or(|known| known.generation < proof.generation) {
+                own.findings.insert(key, proof);
+            }
+        }
+
+        for (key, report) in other.readiness {
+            let known = own.readiness.entry(key).or_default();
+            *known = report.max(*known);
+        }
+
+        for (key, tally) in other.tallies {
+            let known = own.tallies.get(&key);
+            if known.is_none_or(|known| known.version < tally.version) {
+                own.tallies.insert(key, tally);
+            }
+        }
+    }
+
+    /// Clears the alarms of keys that have been enabled again, and drops the findings whose alarm
+    /// is over.
+    pub(crate) fn expire_findings(&self, state: &State) {
+        let SharedRecords {
+            findings, stops, ..
+        } = &mut *self.shared.records.lock();
+        for (hash, record) in stops.iter_mut() {
+            // A node that is behind may not know the key yet.
+            if let Some(key) = state.keys.get(hash) {
+                record.note_if_enabled(key);
+            }
+        }
+        findings.retain(|hash, _| stops.get(hash).is_some_and(StopRecord::has_alarm));
+    }
+}
