@@ -3,15 +3,16 @@
 //! Only the leader polls octez-node. It writes its findings and tallies to the shared [`Records`],
 //! so every node can display them and the next leader can continue from them.
 //!
-//! **Invariant:** nothing here authorizes a signature. The only changes to the replicated state are
-//! to disable a key and to close a level, which require a valid signature that this cluster can't
-//! have produced (see `rule`). That signature comes from the mempool or from a competing cluster's
-//! announcement.
+//! **Invariant:** nothing here authorizes a signature. Disabling a key and closing a level require a
+//! valid signature that this cluster can't have produced (see `rule`), from the mempool or from a
+//! competing cluster's announcement. The only other change to the replicated state is to raise a
+//! first level for an observation period (see `look_back`).
 
 mod activity;
 mod blocks;
 mod counting;
 mod inactive;
+mod look_back;
 mod metrics;
 mod miss_log;
 mod misses;
@@ -22,9 +23,12 @@ mod stall;
 mod stopping;
 mod watching;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use status::SuspectedSigner;
+use tezos::PublicKeyHash;
 
 use crate::records::Records;
 pub use watching::Mempool;
@@ -41,6 +45,7 @@ pub struct ChainMonitor {
 struct Shared {
     /// Why this node can't detect other signers, if it is the leader.
     unmonitored_reason: Mutex<Option<String>>,
+    suspected_signers: Mutex<BTreeMap<PublicKeyHash, SuspectedSigner>>,
     missed_attestations: metrics::MissCounter,
     missed_blocks: metrics::MissCounter,
 }

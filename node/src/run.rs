@@ -414,6 +414,11 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
             head.clone()
                 .watch(node.clone(), times.clone(), metrics, faults),
         );
+        tasks.spawn(
+            chain_monitor
+                .clone()
+                .look_back(cluster.clone(), node.clone(), times.clone()),
+        );
         let mempool = OctezMempool {
             node: node.clone(),
             cached_head: head.clone(),

@@ -17,6 +17,7 @@
 mod effect;
 mod evidence;
 pub mod handover;
+pub mod look_back;
 pub mod plan;
 pub mod recovery;
 mod review;

@@ -38,7 +38,7 @@ pub use labels::{Code, Reason, Severity};
 pub use migration::{KeyHistory, OwnKey, Phase};
 pub use node_diagnostics::{
     Attribution, DrillHistory, Fault, NodeDiagnostics, OpenInvitation, RejectedRequest,
-    RejectionStats, SigningLatency,
+    RejectionStats, SigningLatency, SuspectedSigner,
 };
 pub use overview::Overview;
 pub use page::page;

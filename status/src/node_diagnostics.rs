@@ -81,6 +81,19 @@ pub struct NodeDiagnostics {
     /// The members whose [role is undecided](crate::NodeReport::role_undecided).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided_nodes: BTreeSet<Fingerprint>,
+    /// A sample of the keys that the node has paused as the leader. Versions up to 0.10.0 don't send
+    /// this.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub suspected_signers: BTreeMap<PublicKeyHash, SuspectedSigner>,
+}
+
+/// Why the chain monitor has [started an observation period](rules::change::look_back).
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct SuspectedSigner {
+    /// A level that the key has attested according to the chain, but not in this cluster.
+    pub attested_level: Level,
+    /// The level at which the period ends.
+    pub first_level: Level,
 }
 
 /// An invitation whose join command can still be used.

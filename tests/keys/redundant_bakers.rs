@@ -34,6 +34,11 @@ impl Baker {
     }
 
     pub(crate) fn unauthorized_pair(world: &World, curve: Curve) -> [Self; 2] {
+        Self::pair_for(world, &world.key(curve))
+    }
+
+    /// Creates two unauthorized bakers for a key that the test has enrolled itself.
+    pub(crate) fn pair_for(world: &World, key: &PublicKey) -> [Self; 2] {
         [[1, 2, 3], [3, 2, 1]].map(|ids| {
             let secret = SecretKey::generate(Curve::Ed25519).unwrap();
             let authorized_key = secret.public_key().clone();
@@ -46,7 +51,7 @@ impl Baker {
 
             Self {
                 authorized_key,
-                key: world.key(curve),
+                key: key.clone(),
                 client: Arc::new(client.unwrap()),
                 checker: Arc::clone(&world.checker),
             }

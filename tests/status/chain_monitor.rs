@@ -2,6 +2,7 @@
 
 pub(crate) mod bakery;
 mod headline;
+mod look_back;
 mod losses;
 mod runs;
 mod situations;
@@ -158,12 +159,8 @@ async fn a_reenabled_key_gets_an_observation_period_r24() {
     );
 }
 
-#[tokio::test]
-async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
-    let mut bakery = Bakery::start(Curve::Ed25519, 100, "").await;
-    bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
-    bakery.bake(100, Kind::ALL).await;
-
+/// Replaces a cluster that has signed level 100 with a single node, which starts at level 201.
+async fn recover(bakery: &mut Bakery) -> NewNode {
     let backup = bakery.world.dir().join("backup.json");
     let exported = bakery.world.quorate(1, &["watermarks", "export"]).await;
     fs::write(&backup, exported).unwrap();
@@ -190,6 +187,16 @@ async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
     ];
     let output = new.run_with_retry(&recover).await;
     assert!(output.contains("from level 201"), "{output}");
+    new
+}
+
+#[tokio::test]
+async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
+    let mut bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
+    bakery.bake(100, Kind::ALL).await;
+
+    let new = recover(&mut bakery).await;
 
     bakery.wait_for_mempool_polls().await;
     bakery.other_signs(174);

@@ -216,6 +216,7 @@ impl Observer {
         let undecided_nodes = self.remembered.lock().undecided.clone();
         let old_node_names = self.old_node_names();
         let is_low_on_space = self.cluster.capabilities().is_low_on_space;
+        let suspected_signers = self.chain_monitor.suspected_signers();
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
@@ -246,6 +247,7 @@ impl Observer {
             full_keys,
             old_node_names,
             undecided_nodes,
+            suspected_signers: suspected_signers.into_iter().take(KEYS_MAX).collect(),
             extra_authorized_keys,
             // The keys for which this node has shares, but none from the newest split.
             keys_with_retired_shares: self.keyring.keys_with_retired_shares(),

@@ -1,6 +1,6 @@
 //! Searches blocks for attestations. Octez's default access list allows these RPCs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rules::change::{ChainView, Effect, Head, RECENT_LEVELS};
 use serde::Deserialize as _;
@@ -92,6 +92,52 @@ impl OctezNode {
         }
         Ok(())
     }
+
+    /// Returns the keys whose attestations for `level` are in the following block.
+    pub(crate) async fn attesting_keys(
+        &self,
+        level: Level,
+    ) -> Result<BTreeSet<PublicKeyHash>, OctezError> {
+        let block = level.get().saturating_add(1);
+        let operations: Vec<Value> = self
+            .get(&format!("/chains/main/blocks/{block}/operations/0"))
+            .await?;
+
+        attesting_keys(&operations).ok_or_else(|| {
+            let diagnosis = format!("{} does not say who attested level {level}", self.name());
+            OctezError::new(
+                &diagnosis,
+                "use an octez-node that has the block's metadata",
+            )
+        })
+    }
+}
+
+/// Returns `None` if the attestations name no signer, as in a block whose metadata was pruned.
+fn attesting_keys(operations: &[Value]) -> Option<BTreeSet<PublicKeyHash>> {
+    let attestations: Vec<_> = attestations(operations).collect();
+    let mut signers = Vec::new();
+    for attestation in &attestations {
+        collect_signers(attestation, &mut signers);
+    }
+    if signers.is_empty() && !attestations.is_empty() {
+        return None;
+    }
+
+    // Other bakers can use types of keys that we don't know.
+    Some(
+        signers
+            .iter()
+            .filter_map(|signer| signer.parse().ok())
+            .collect(),
+    )
+}
+
+fn collect_signers<'a>(value: &'a Value, signers: &mut Vec<&'a str>) {
+    signers.extend(signer_fields(value).filter_map(Value::as_str));
+    for child in children(value) {
+        collect_signers(child, signers);
+    }
 }
 
 /// Returns the round that `key` has attested, if it appears among a block's consensus operations.
@@ -102,17 +148,22 @@ fn attested_round(operations: &Value, key: PublicKeyHash) -> Option<Round> {
     let keys = [key.to_string().into()];
     signed_by(operations, &keys)?;
 
-    let round = operations
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|operation| operation.pointer("/contents/0"))
-        .filter(|content| is_attestation(content) && signed_by(content, &keys).is_some())
+    let round = attestations(children(operations))
+        .filter(|content| signed_by(content, &keys).is_some())
         .find_map(|content| {
             let fields = content.get("consensus_content").unwrap_or(content);
             Round::deserialize(fields.get("round")?).ok()
         });
     Some(round.unwrap_or(Round::ZERO))
+}
+
+fn attestations<'a>(
+    operations: impl IntoIterator<Item = &'a Value>,
+) -> impl Iterator<Item = &'a Value> {
+    operations
+        .into_iter()
+        .filter_map(|operation| operation.pointer("/contents/0"))
+        .filter(|content| is_attestation(content))
 }
 
 /// A block can also contain preattestations, whose round belongs to the block's own level.
@@ -124,19 +175,24 @@ fn is_attestation(content: &Value) -> bool {
 /// Searches operations for the object that names one of these keys as its signer. That is either a
 /// single attestation's metadata, or a committee member of an aggregate.
 pub(super) fn signed_by<'a>(value: &'a Value, keys: &[Value]) -> Option<&'a Value> {
-    let is_match = ["consensus_key", "consensus_pkh"]
-        .into_iter()
-        .filter_map(|name| value.get(name))
-        .any(|signer| keys.contains(signer));
-    if is_match {
+    if signer_fields(value).any(|signer| keys.contains(signer)) {
         return Some(value);
     }
+    children(value).find_map(|child| signed_by(child, keys))
+}
 
-    match value {
-        Value::Object(fields) => fields.values().find_map(|field| signed_by(field, keys)),
-        Value::Array(items) => items.iter().find_map(|item| signed_by(item, keys)),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
-    }
+fn signer_fields(value: &Value) -> impl Iterator<Item = &Value> {
+    ["consensus_key", "consensus_pkh"]
+        .into_iter()
+        .filter_map(|name| value.get(name))
+}
+
+fn children(value: &Value) -> impl Iterator<Item = &Value> {
+    let fields = value
+        .as_object()
+        .into_iter()
+        .flat_map(|fields| fields.values());
+    fields.chain(value.as_array().into_iter().flatten())
 }
 
 #[cfg(test)]
@@ -146,6 +202,25 @@ mod tests {
     use super::*;
 
     const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
+    #[test]
+    fn only_an_attestations_own_signer_counts_and_missing_metadata_is_an_error() {
+        let keys_in = |kind: &str, metadata: Value| {
+            let operation = json!({ "contents": [{ "kind": kind, "metadata": metadata }] });
+            attesting_keys(&[operation]).map(|keys| keys.len())
+        };
+        let committee =
+            json!({ "committee": [{ "consensus_pkh": "tz9" }, { "consensus_pkh": KEY }] });
+        let other_key = json!({ "delegate": KEY, "consensus_key": "tz9" });
+
+        assert_eq!(
+            keys_in("attestations_aggregate", committee.clone()),
+            Some(1)
+        );
+        assert_eq!(keys_in("preattestations_aggregate", committee), Some(0));
+        assert_eq!(keys_in("attestation", other_key), Some(0));
+        assert_eq!(keys_in("attestation", Value::Null), None);
+    }
 
     #[test]
     fn the_round_comes_from_the_keys_own_attestation() {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{RwLock, RwLockWriteGuard};
 
-use rules::command::{ApplyOutcome, Proposal};
+use rules::change::look_back::Gap;
+use rules::command::{Advance, ApplyOutcome, Proposal};
 use rules::state::State;
 use tezos::{ChainId, Kind, PublicKeyHash};
 
@@ -26,6 +27,9 @@ pub(super) struct Applied {
     pub(super) last: Option<LogId>,
     pub(super) membership: StoredMembership,
     pub(super) grants: BTreeMap<(PublicKeyHash, ChainId, Kind), GrantHistory>,
+    /// Unlike `grants`, this includes the entries that were replayed at startup, because the node
+    /// may have failed before the chain monitor could examine a gap.
+    pub(super) last_gaps: BTreeMap<(PublicKeyHash, ChainId), Gap>,
 }
 
 impl Applied {
@@ -37,6 +41,7 @@ impl Applied {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
             grants: BTreeMap::new(),
+            last_gaps: BTreeMap::new(),
         };
         applied.restart_grant_histories();
         applied
@@ -61,18 +66,33 @@ impl Applied {
         }
     }
 
-    /// Remembers the proposal's time and level if its outcome is a grant.
-    pub(super) fn record_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
-        let Some(advance) = proposal.action.advance() else {
-            return;
+    /// Applies a proposal. If it results in a grant, this remembers its time and level, and the gap
+    /// that it ends.
+    pub(super) fn apply_proposal(&mut self, proposal: &Proposal) -> ApplyOutcome {
+        let advance = proposal.action.advance();
+        let gap = advance.and_then(|advance| self.gap_before(advance));
+
+        let outcome = rules::apply(&mut self.state, proposal);
+        let (Some(advance), ApplyOutcome::Granted { .. }) = (advance, &outcome) else {
+            return outcome;
         };
-        if !matches!(outcome, ApplyOutcome::Granted { .. }) {
-            return;
-        }
 
         let watermark = (advance.key, advance.chain, advance.kind);
         let history = self.grants.entry(watermark).or_default();
         history.record(advance.level_round, proposal.at_s);
+        if let Some(gap) = gap {
+            self.last_gaps.insert((advance.key, advance.chain), gap);
+        }
+        outcome
+    }
+
+    fn gap_before(&self, advance: &Advance) -> Option<Gap> {
+        if advance.kind != Kind::Attestation {
+            return None;
+        }
+
+        let key = self.state.keys.get(&advance.key)?;
+        Gap::before(key, advance.chain, advance.level_round.level)
     }
 }
 

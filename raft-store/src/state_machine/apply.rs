@@ -75,9 +75,7 @@ fn apply_payload(
                 proposal.to_mut().at_s = later;
             }
 
-            let outcome = rules::apply(&mut applied.state, &proposal);
-            applied.record_grant(&proposal, &outcome);
-            Ok(outcome)
+            Ok(applied.apply_proposal(&proposal))
         }
         EntryPayload::Membership(membership) => {
             apply_membership(&mut applied.state, membership);

@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use openraft::LogIdOptionExt as _;
+use rules::change::look_back::Gap;
 use rules::state::State;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
@@ -94,6 +95,16 @@ impl StateRef<'_> {
     pub fn grant_history(&self, key: PublicKeyHash, chain: ChainId, kind: Kind) -> GrantHistory {
         let history = self.applied.grants.get(&(key, chain, kind));
         history.cloned().unwrap_or_default()
+    }
+
+    /// Returns each key's latest gap on `chain`, if it ended after the snapshot that this node
+    /// loaded.
+    pub fn last_gaps(&self, chain: ChainId) -> impl Iterator<Item = (PublicKeyHash, Gap)> {
+        self.applied
+            .last_gaps
+            .iter()
+            .filter(move |((_, gap_chain), _)| *gap_chain == chain)
+            .map(|((key, _), gap)| (*key, *gap))
     }
 
     pub fn hash(&self) -> StateHash {

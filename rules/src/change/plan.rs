@@ -89,7 +89,7 @@ pub fn end_of_observation(head: Level) -> Level {
 }
 
 /// Returns the entry in `chains` that can be raised for `chain`.
-fn first_level_mut<'a>(
+pub(super) fn first_level_mut<'a>(
     chains: &'a mut Chains,
     current: Option<&EnrolledKey>,
     chain: ChainId,

@@ -47,6 +47,14 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
         return None;
     }
 
+    let minutes = count_noun(left_s.div_ceil(60).max(1), "minute");
+    let notice = format!("{notice}, in about {minutes}");
+    if let Some(level) = attested_elsewhere(facts, key) {
+        return Some(format!(
+            "{notice}; another signer attested level {level}, so stop that signer now"
+        ));
+    }
+
     // The chain monitor detects other signers by their preattestations.
     let is_monitored =
         facts.unmonitored_reason.is_none() && key.policy.kinds.contains(&Kind::Preattestation);
@@ -55,8 +63,17 @@ pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String>
         SUSPICIOUS_LEVELS.. => "; if that level is wrong, lower it with `quorate key edit`",
         _ => "",
     };
-    let minutes = count_noun(left_s.div_ceil(60).max(1), "minute");
-    Some(format!("{notice}, in about {minutes}{remark}"))
+    Some(format!("{notice}{remark}"))
+}
+
+/// Returns the level of the attestation that has caused the key's current observation period.
+fn attested_elsewhere(facts: &Facts, key: &KeyFacts) -> Option<Level> {
+    facts
+        .nodes
+        .iter()
+        .filter_map(|node| node.facts.diagnostics.suspected_signers.get(&key.hash))
+        .find(|suspected| Some(suspected.first_level) == key.first_level)
+        .map(|suspected| suspected.attested_level)
 }
 
 /// Returns when a key becomes active, if it is pending.
