@@ -70,6 +70,7 @@ use crate::hello::Extensions;
 use crate::keys::KeystoreTiming;
 use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
+use crate::tasks::Tasks;
 
 /// A handle to this node's cluster components. Cheap to clone.
 #[derive(Clone)]
@@ -243,6 +244,12 @@ impl Cluster {
         self.0.gossip.update_extensions(update);
     }
 
+    /// Returns a new group for tasks that the node can't work without. A panic in one of them is a
+    /// fatal error.
+    pub fn vital_tasks(&self) -> Tasks {
+        self.0.context.tasks.new_group()
+    }
+
     /// Waits for a fatal error. The node signs nothing afterward.
     pub async fn wait_for_fatal_error(&self) -> ExitError {
         let mut exit_error = self.0.context.exit_error.subscribe();
@@ -276,8 +283,7 @@ impl Cluster {
     /// Shuts down the background tasks and Raft. The data directory is unlocked once every clone of
     /// this handle has been dropped.
     pub async fn shutdown(&self) {
-        let mut tasks = std::mem::take(&mut *self.0.context.tasks.lock());
-        tasks.shutdown().await;
+        self.0.context.tasks.shutdown().await;
 
         if let Some(raft_node) = self.0.context.raft_node.get()
             && let Err(error) = raft_node.raft.try_shutdown().await

@@ -29,4 +29,5 @@ pub mod request;
 pub mod run;
 mod side_file;
 pub mod sign;
+pub mod tasks;
 mod tls_provider;

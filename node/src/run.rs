@@ -19,6 +19,7 @@
 
 pub mod audit;
 mod capabilities;
+mod crashes;
 mod drain;
 mod late_keys;
 mod listeners;
@@ -42,8 +43,7 @@ use rules::health::Power;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::sync::{oneshot, watch};
 use tokio_rustls::TlsAcceptor;
 
 use crate::admin::{self, Admin};
@@ -63,7 +63,9 @@ use crate::records::{RecordExchange, Records};
 use crate::run::audit::{AuditFile, reopen_audit};
 use crate::run::power::PowerGauges;
 use crate::sign::chain_head::ChainHead;
+use crate::tasks::Tasks;
 pub use capabilities::watch_capabilities;
+use crashes::reported_tasks;
 pub use drain::Drain;
 use late_keys::LateKeys;
 use listeners::Listeners;
@@ -177,7 +179,6 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let keyring = Arc::clone(&keys.keyring);
     let (cluster, operator_service) =
         join(&config, data_dir, listeners.peers, audit.clone()).await?;
-    keyring.start(&config.data_dir, config.times.sign_timeout);
     let drain = Drain::new(config.times.clone());
     let socket = config.admin_socket();
 
@@ -186,10 +187,14 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let metrics = Arc::clone(&observer.metrics);
     let faults = &observer.faults;
 
+    let tasks = reported_tasks(cluster.clone(), faults.clone());
+    keyring.start(&config.data_dir, config.times.sign_timeout, &tasks);
+
     let monitor = Monitor::start(
         HealthFacts::source(&cluster),
         &config.times,
         cluster.ticker(),
+        tasks.new_group(),
     );
     let admin = Admin::new(Arc::clone(&observer), Arc::clone(&exchange));
     // From here on, the peer port passes join and drill requests to `admin`.
@@ -201,24 +206,41 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     );
     log_started(&config, &cluster);
 
-    let mut tasks = JoinSet::new();
-    watch_capabilities_and_power(&observer, &drain, &mut tasks);
-    tasks.spawn(serve_ops(listeners.ops, ops, drain.finished()));
-    tasks.spawn(systemd::run_watchdog(monitor.clone(), faults.clone()));
-    tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
+    watch_capabilities_and_power(&observer, &drain, &tasks);
+    tasks.spawn(
+        "status server",
+        serve_ops(listeners.ops, ops, drain.finished()),
+    );
+    tasks.spawn(
+        "systemd watchdog",
+        systemd::run_watchdog(monitor.clone(), faults.clone()),
+    );
+    tasks.spawn(
+        "keystore check",
+        keys.watch(faults.clone(), cluster.ticker()),
+    );
 
     let tls = certificate
-        .map(|certificate| start_https(certificate, &observer, &mut tasks))
+        .map(|certificate| start_https(certificate, &observer, &tasks))
         .transpose()?;
 
-    tasks.spawn(Arc::clone(&observer).exchange_diagnostics());
-    tasks.spawn(Arc::clone(&exchange).run(config.times.hello_interval));
-    tasks.spawn(Arc::clone(&observer).check_files_daily());
-    tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
-    tasks.spawn(admin::back_up_changes(Arc::clone(&admin)));
-    let head = watch_chain(&observer, &mut tasks);
+    tasks.spawn("diagnostics", Arc::clone(&observer).exchange_diagnostics());
+    tasks.spawn(
+        "shared records",
+        Arc::clone(&exchange).run(config.times.hello_interval),
+    );
+    tasks.spawn("file check", Arc::clone(&observer).check_files_daily());
+    tasks.spawn(
+        "invitation",
+        admin::complete_invitations(Arc::clone(&admin)),
+    );
+    tasks.spawn("backup", admin::back_up_changes(Arc::clone(&admin)));
+    let head = watch_chain(&observer, &tasks);
 
-    tasks.spawn(serve_admin(listeners.admin, admin, drain.finished()));
+    tasks.spawn(
+        "admin socket",
+        serve_admin(listeners.admin, admin, drain.finished()),
+    );
 
     let signing = Signing {
         cluster: cluster.clone(),
@@ -229,10 +251,16 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         head,
         records: exchange.records(),
     };
-    tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
-    tasks.spawn(reopening);
+    // Without its signer API, a node would look ready and serve nobody.
+    let vital_tasks = cluster.vital_tasks();
+    vital_tasks.spawn(
+        "signer API",
+        signing.serve(listeners.signer, tls, monitor, drain.clone()),
+    );
+    tasks.spawn("audit file", reopening);
 
     let cause = wait_and_drain(&cluster, &exchange, &drain, &mut signals).await?;
+    vital_tasks.shutdown().await;
     tasks.shutdown().await;
     if let Err(error) = exchange.save() {
         tracing::warn!(%error, "cannot save a file in the data directory");
@@ -289,19 +317,25 @@ fn log_started(config: &Config, cluster: &Cluster) {
 }
 
 /// Starts the tasks that tell the cluster how well suited this node is to lead.
-fn watch_capabilities_and_power(observer: &Observer, drain: &Drain, tasks: &mut JoinSet<()>) {
+fn watch_capabilities_and_power(observer: &Observer, drain: &Drain, tasks: &Tasks) {
     let power = watch::Sender::new(Power::Unknown);
-    tasks.spawn(watch_capabilities(
-        observer.cluster.clone(),
-        Arc::clone(&observer.keyring),
-        drain.started(),
-        power.subscribe(),
-        observer.config.times.heartbeat,
-    ));
+    tasks.spawn(
+        "capabilities",
+        watch_capabilities(
+            observer.cluster.clone(),
+            Arc::clone(&observer.keyring),
+            drain.started(),
+            power.subscribe(),
+            observer.config.times.heartbeat,
+        ),
+    );
 
     if let Some(source) = observer.config.power.clone() {
         let gauges = PowerGauges::new(&observer.metrics);
-        tasks.spawn(power::watch(source, power, gauges, observer.faults.clone()));
+        tasks.spawn(
+            "power supply",
+            power::watch(source, power, gauges, observer.faults.clone()),
+        );
     }
 }
 
@@ -309,7 +343,7 @@ fn watch_capabilities_and_power(observer: &Observer, drain: &Drain, tasks: &mut 
 fn start_https(
     certificate: Arc<Certificate>,
     observer: &Observer,
-    tasks: &mut JoinSet<()>,
+    tasks: &Tasks,
 ) -> Result<TlsAcceptor, ExitError> {
     let acceptor = certificate.acceptor()?;
 
@@ -320,7 +354,10 @@ fn start_https(
         .register_one("https_certificate_seconds_left", help, &gauge);
 
     let hangup = catch_hangup().map_err(signal_error)?;
-    tasks.spawn(certificate.watch(hangup, observer.faults.clone(), gauge));
+    tasks.spawn(
+        "certificate",
+        certificate.watch(hangup, observer.faults.clone(), gauge),
+    );
     Ok(acceptor)
 }
 
@@ -346,13 +383,17 @@ async fn wait_and_drain(
 ) -> Result<StopCause, ExitError> {
     // Watch for removal in a task. This function runs on the main thread, which would otherwise
     // wake up whenever the view changes.
-    let mut removal = JoinSet::new();
+    let removal = cluster.vital_tasks();
+    let (notify, removed) = oneshot::channel();
     let watched = cluster.clone();
-    removal.spawn(async move { watched.wait_until_removed().await });
+    removal.spawn("removal", async move {
+        watched.wait_until_removed().await;
+        notify.send(()).ok();
+    });
 
     let cause = tokio::select! {
         signal = signals.next() => StopCause::Signal(signal),
-        Some(Ok(())) = removal.join_next() => StopCause::Removed,
+        Ok(()) = removed => StopCause::Removed,
         error = cluster.wait_for_fatal_error() => {
             exchange.report_if_history_lost(&error).await;
             return Err(error);
@@ -381,26 +422,31 @@ async fn wait_and_drain(
 
 /// Starts the chain monitor, the log of problems and the monitoring pings. Returns the chain head
 /// that they track.
-fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
+fn watch_chain(observer: &Arc<Observer>, tasks: &Tasks) -> ChainHead {
     let config = &observer.config;
     let cluster = &observer.cluster;
     let chain_monitor = &observer.chain_monitor;
     let head = ChainHead::default();
 
     tasks.spawn(
+        "safety stop",
         chain_monitor
             .clone()
             .complete_stops(cluster.clone(), config.times.clone()),
     );
 
     chain_monitor.register(&observer.metrics, cluster.clone());
-    tasks.spawn(chain_monitor.clone().maintain_tallies(
-        cluster.clone(),
-        config.clone(),
-        head.clone(),
-        Arc::clone(&observer.metrics),
-    ));
     tasks.spawn(
+        "missed level",
+        chain_monitor.clone().maintain_tallies(
+            cluster.clone(),
+            config.clone(),
+            head.clone(),
+            Arc::clone(&observer.metrics),
+        ),
+    );
+    tasks.spawn(
+        "competing cluster",
         chain_monitor
             .clone()
             .watch_announcements(cluster.clone(), config.times.clone()),
@@ -411,10 +457,12 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
         let faults = observer.faults.clone();
         let times = config.times.clone();
         tasks.spawn(
+            "chain head",
             head.clone()
                 .watch(node.clone(), times.clone(), metrics, faults),
         );
         tasks.spawn(
+            "look-back",
             chain_monitor
                 .clone()
                 .look_back(cluster.clone(), node.clone(), times.clone()),
@@ -424,6 +472,7 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
             cached_head: head.clone(),
         };
         tasks.spawn(
+            "mempool",
             chain_monitor
                 .clone()
                 .watch_mempool(cluster.clone(), mempool, times),
@@ -431,13 +480,15 @@ fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
     }
 
     let (verdicts, pause_reasons) = watch::channel(None);
-    tasks.spawn(problem_watch::run(Arc::clone(observer), verdicts));
+    tasks.spawn(
+        "alerting",
+        problem_watch::run(Arc::clone(observer), verdicts),
+    );
     if let Some(url) = config.heartbeat_url.clone() {
-        tasks.spawn(heartbeat_url::send(
-            url,
-            Arc::clone(observer),
-            pause_reasons,
-        ));
+        tasks.spawn(
+            "monitoring ping",
+            heartbeat_url::send(url, Arc::clone(observer), pause_reasons),
+        );
     }
     head
 }

@@ -134,6 +134,8 @@ pub enum Fault {
     UnreadableFiles { error: String },
     /// Writes to the rollback guard or its mirror hang or fail.
     StaleGuard { error: String },
+    /// A background task has panicked, and stays off until the node restarts.
+    CrashedTask { name: String },
     /// A fault that only a newer version knows.
     #[serde(other)]
     Other,
@@ -272,6 +274,7 @@ impl fmt::Display for Fault {
                 out,
                 "a copy of the rollback guard is not being updated: {error}"
             ),
+            Self::CrashedTask { name } => write!(out, "the {name} task has crashed"),
             Self::AddressGone => out.write_str("the machine has a new address"),
             Self::Other => out
                 .write_str("a newer version reports an unknown problem; run `quorate check` there"),

@@ -19,7 +19,7 @@ const CLI_LAYERS: [&str; 10] = [
     "ui",
 ];
 
-const NODE_LAYERS: [&str; 24] = [
+const NODE_LAYERS: [&str; 25] = [
     "run",
     "admin",
     "ops",
@@ -40,6 +40,7 @@ const NODE_LAYERS: [&str; 24] = [
     "side_file",
     "input",
     "log_limiter",
+    "tasks",
     "exit",
     "admission",
     "http_client",

@@ -6,3 +6,4 @@ mod audit_guide;
 mod documents;
 mod imports;
 mod source;
+mod tasks;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use node::keys::Keyring;
 use node::keys::share::Share;
+use node::tasks::Tasks;
 use tezos::Curve;
 
 use self::device_wire::DeviceWire;
@@ -77,7 +78,9 @@ fn open_device(
         pairs,
         busy: tokio::sync::Mutex::default(),
     };
-    Keyring::from_device(Box::new(wire), keys)
+    // A simulated node has no status to report a panic in, and the panic hook already prints it.
+    let tasks = Tasks::new(|_name| {});
+    Keyring::from_device(Box::new(wire), keys, tasks)
 }
 
 fn own_share(signers: &Signers, key: &KeyPlan, theme: Theme) -> Option<Arc<Share>> {

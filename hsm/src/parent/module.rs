@@ -10,13 +10,14 @@
 //! causes a reconnect.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tezos::{PublicKeyHash, Signature};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::Connection;
@@ -40,12 +41,23 @@ pub struct Module {
     commands: mpsc::UnboundedSender<SupervisorCommand>,
     /// The number of the connection that made the last signature of each key.
     signed_by: Mutex<BTreeMap<PublicKeyHash, u64>>,
-    task: JoinHandle<()>,
+    task: AbortHandle,
 }
 
 impl Module {
     /// Starts connecting in the background. Must be called within a tokio runtime.
     pub fn start(config: TokenConfig, pins: SharedPinStore) -> Self {
+        Self::start_with(config, pins, |supervisor| {
+            tokio::spawn(supervisor).abort_handle()
+        })
+    }
+
+    /// Like [`Self::start`], but lets the caller spawn the background task and watch it for panics.
+    pub fn start_with(
+        config: TokenConfig,
+        pins: SharedPinStore,
+        spawn: impl FnOnce(Pin<Box<dyn Future<Output = ()> + Send>>) -> AbortHandle,
+    ) -> Self {
         let config = Arc::new(config);
         let pins = Arc::new(CachedPinStore::new(pins));
         let (commands, receiver) = mpsc::unbounded_channel();
@@ -58,7 +70,7 @@ impl Module {
             connection: supervisor.connection(),
             commands,
             signed_by: Mutex::default(),
-            task: tokio::spawn(supervisor.run()),
+            task: spawn(Box::pin(supervisor.run())),
         }
     }
 

@@ -7,10 +7,8 @@ use parking_lot::Mutex;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::replica::Clock;
-use raft_store::runtime::in_simulated_process;
 use rules::names::Address;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::raft::node::RaftNode;
 use super::{Capabilities, Ticker, View};
@@ -21,6 +19,7 @@ use crate::log_limiter::LogLimiter;
 use crate::peers::link::Clients;
 use crate::peers::peer_table::PeerTable;
 use crate::peers::transport::CallError;
+use crate::tasks::Tasks;
 
 /// This node's configuration, its view of the cluster, and the means to stop it.
 pub(super) struct Context {
@@ -42,7 +41,8 @@ pub(super) struct Context {
     pub(super) unproposed_log: LogLimiter,
     /// The first fatal error, which makes the process exit.
     pub(super) exit_error: watch::Sender<Option<ExitError>>,
-    pub(super) tasks: Mutex<JoinSet<()>>,
+    /// The background tasks, which are aborted at shutdown.
+    pub(super) tasks: Tasks,
 }
 
 impl Context {
@@ -80,20 +80,7 @@ impl Context {
 
     /// Stops this node with a fatal error, unless an earlier error has already stopped it.
     pub(super) fn stop(&self, error: ExitError) {
-        self.exit_error.send_if_modified(|current| {
-            if current.is_some() {
-                return false;
-            }
-
-            tracing::error!(exit_code = error.exit.code(), "shutting down: {error}");
-            *current = Some(error);
-            true
-        });
-    }
-
-    /// Spawns a background task, which is aborted at shutdown.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().spawn(in_simulated_process(task));
+        stop(&self.exit_error, error);
     }
 
     /// Returns the Raft node, or an error if this node hasn't joined a cluster yet.
@@ -105,4 +92,26 @@ impl Context {
             )),
         }
     }
+}
+
+/// Returns a group in which a panic stops the node as a Raft crash does, so that it's restarted.
+pub(super) fn vital_tasks(exit_error: watch::Sender<Option<ExitError>>) -> Tasks {
+    Tasks::new(move |name| {
+        let message = format!(
+            "the {name} task crashed; restart this node, and report the error logged above"
+        );
+        stop(&exit_error, ExitError::failed(message));
+    })
+}
+
+fn stop(exit_error: &watch::Sender<Option<ExitError>>, error: ExitError) {
+    exit_error.send_if_modified(|current| {
+        if current.is_some() {
+            return false;
+        }
+
+        tracing::error!(exit_code = error.exit.code(), "shutting down: {error}");
+        *current = Some(error);
+        true
+    });
 }

@@ -19,8 +19,8 @@ use raft_store::state_machine::{Raft, StateMachine};
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
+use super::context::vital_tasks;
 use super::failover::{leader_watch, peer_watch};
 use super::membership::bootstrap::{MemberSpec, binding};
 use super::membership::join;
@@ -83,7 +83,7 @@ impl Cluster {
                 let message = format!("this node's key cannot be used for TLS: {error}");
                 ExitError::new(Exit::Damaged, message)
             })?;
-        inner.context.spawn(server);
+        inner.context.tasks.spawn("peer server", server);
 
         let cluster = Self(inner);
         match cluster.0.context.data_dir.cluster() {
@@ -92,7 +92,8 @@ impl Cluster {
                 cluster.start_raft(binding).await?;
             }
             ClusterState::Joining(members) => {
-                cluster.0.context.spawn(join::run(cluster.clone(), members))
+                let joining = join::run(cluster.clone(), members);
+                cluster.0.context.tasks.spawn("join", joining);
             }
             ClusterState::None | ClusterState::Removed | ClusterState::Outdated => {}
         }
@@ -230,40 +231,51 @@ impl Cluster {
     fn spawn_tasks(&self, raft_node: Arc<RaftNode>) {
         let inner = &self.0;
         let context = &inner.context;
+        let tasks = &context.tasks;
 
-        context.spawn(view_loop::run(
-            Arc::clone(context),
-            Arc::clone(&inner.rivals),
-            inner.pins.clone(),
-            Arc::clone(&raft_node),
-        ));
-        context.spawn(gossip::run(
-            Arc::clone(&inner.gossip),
-            Arc::clone(&raft_node),
-        ));
-        context.spawn(leadership::run(
-            Arc::clone(&inner.leadership),
-            Arc::clone(&raft_node),
-        ));
-        context.spawn(leader_watch::run(
-            Arc::clone(&inner.leader_monitor),
-            Arc::clone(&raft_node),
-        ));
-        context.spawn(leader_watch::log_leader_changes(Arc::clone(
-            &inner.leader_monitor,
-        )));
-        context.spawn(leader_watch::send_heartbeats(
-            Arc::clone(context),
-            Arc::clone(&raft_node),
-        ));
-        context.spawn(progress::append_idle_noops(
-            Arc::clone(context),
-            Arc::clone(&raft_node),
-        ));
-        context.spawn(peer_watch::run(Arc::clone(context)));
-        context.spawn(rivals::run(self.clone()));
-        context.spawn(rivals::save_history_periodically(Arc::clone(&inner.rivals)));
-        context.spawn(membership::run(Arc::clone(context), raft_node));
+        tasks.spawn(
+            "cluster view",
+            view_loop::run(
+                Arc::clone(context),
+                Arc::clone(&inner.rivals),
+                inner.pins.clone(),
+                Arc::clone(&raft_node),
+            ),
+        );
+        tasks.spawn(
+            "peer status",
+            gossip::run(Arc::clone(&inner.gossip), Arc::clone(&raft_node)),
+        );
+        tasks.spawn(
+            "leadership",
+            leadership::run(Arc::clone(&inner.leadership), Arc::clone(&raft_node)),
+        );
+        tasks.spawn(
+            "election",
+            leader_watch::run(Arc::clone(&inner.leader_monitor), Arc::clone(&raft_node)),
+        );
+        tasks.spawn(
+            "leader log",
+            leader_watch::log_leader_changes(Arc::clone(&inner.leader_monitor)),
+        );
+        tasks.spawn(
+            "heartbeat",
+            leader_watch::send_heartbeats(Arc::clone(context), Arc::clone(&raft_node)),
+        );
+        tasks.spawn(
+            "idle entry",
+            progress::append_idle_noops(Arc::clone(context), Arc::clone(&raft_node)),
+        );
+        tasks.spawn("peer watch", peer_watch::run(Arc::clone(context)));
+        tasks.spawn("cluster discovery", rivals::run(self.clone()));
+        tasks.spawn(
+            "signing history",
+            rivals::save_history_periodically(Arc::clone(&inner.rivals)),
+        );
+        tasks.spawn(
+            "membership",
+            membership::run(Arc::clone(context), raft_node),
+        );
     }
 
     /// Checks that this node's ID hasn't been given to another node since it was bound.
@@ -309,6 +321,7 @@ fn assemble_components(setup: Setup) -> Arc<Inner> {
     };
     let pins = PinSet::new(Pins::new());
     let candidate_filter = CandidateFilter::new(peers.clone(), initial_hello_timeout(&times));
+    let exit_error = watch::Sender::new(None);
     let context = Arc::new(Context {
         data_dir,
         times,
@@ -322,8 +335,8 @@ fn assemble_components(setup: Setup) -> Arc<Inner> {
         capabilities: watch::Sender::new(Capabilities::default()),
         keystore_timing: Mutex::default(),
         unproposed_log: LogLimiter::per_minute(1),
-        exit_error: watch::Sender::new(None),
-        tasks: Mutex::new(JoinSet::new()),
+        tasks: vital_tasks(exit_error.clone()),
+        exit_error,
     });
 
     let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));

@@ -29,11 +29,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use raft_store::runtime;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use self::signer::DeviceSigner;
 use self::state::KeyState;
@@ -42,12 +40,13 @@ pub use self::state::{AttemptOutcome, FailedAttempt};
 pub use self::transport::{AuthorizedMessage, UpstreamError, UpstreamTransport, ask_public_key};
 use self::upstream::Device;
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
+use crate::tasks::Tasks;
 
 /// The keys of one device. Dropping the keystore stops its health checks.
 pub(super) struct DeviceKeystore {
     device: Arc<Device>,
     runtime: Handle,
-    _health_checks: JoinSet<()>,
+    _tasks: Tasks,
 }
 
 impl DeviceKeystore {
@@ -57,17 +56,15 @@ impl DeviceKeystore {
         keys: impl IntoIterator<Item = PublicKeyHash>,
         timeout: Duration,
         changes: watch::Sender<()>,
+        tasks: Tasks,
     ) -> Self {
         let device = Arc::new(Device::new(transport, keys, timeout, changes));
-        let mut health_checks = JoinSet::new();
-        health_checks.spawn(runtime::in_simulated_process(
-            Arc::clone(&device).run_health_checks(),
-        ));
+        tasks.spawn("hardware signer", Arc::clone(&device).run_health_checks());
 
         Self {
             device,
             runtime: Handle::current(),
-            _health_checks: health_checks,
+            _tasks: tasks,
         }
     }
 

@@ -54,6 +54,7 @@ use super::token::{TokenKeystore, token_config};
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer, share_file};
 use crate::config::{Config, KeystoreConfig, Times, TokenSource};
 use crate::exit::{Exit, ExitError};
+use crate::tasks::Tasks;
 
 /// All of a node's keystores, along with the trust state that its shares depend on.
 #[derive(Default)]
@@ -103,6 +104,7 @@ impl Keyring {
     pub fn from_device(
         transport: Box<dyn UpstreamTransport>,
         keys: impl IntoIterator<Item = PublicKeyHash>,
+        tasks: Tasks,
     ) -> Self {
         let keyring = Self::default();
         let device = DeviceKeystore::start(
@@ -110,6 +112,7 @@ impl Keyring {
             keys,
             Times::DEVICE_TIMEOUT,
             keyring.changes.clone(),
+            tasks,
         );
         keyring.devices.set(vec![device]).ok();
         keyring
@@ -145,13 +148,13 @@ impl Keyring {
 
     /// Starts the keystores that connect in the background, unless they are already running. Must
     /// be called within a tokio runtime.
-    pub fn start(&self, data_dir: &Path, sign_timeout: Duration) {
-        self.devices.get_or_init(|| self.start_devices());
+    pub fn start(&self, data_dir: &Path, sign_timeout: Duration, tasks: &Tasks) {
+        self.devices.get_or_init(|| self.start_devices(tasks));
         self.tokens
-            .get_or_init(|| self.start_tokens(data_dir, sign_timeout));
+            .get_or_init(|| self.start_tokens(data_dir, sign_timeout, tasks));
     }
 
-    fn start_devices(&self) -> Vec<DeviceKeystore> {
+    fn start_devices(&self, tasks: &Tasks) -> Vec<DeviceKeystore> {
         // Merge `[[keystore]]` tables that name the same device, so that they share one queue.
         let mut keys_by_device = BTreeMap::<_, BTreeSet<_>>::new();
         for device in self.config.iter().filter_map(KeystoreConfig::device) {
@@ -164,12 +167,23 @@ impl Keyring {
         keys_by_device
             .into_iter()
             .map(|((address, timeout), keys)| {
-                DeviceKeystore::start(Box::new(address), keys, timeout, self.changes.clone())
+                DeviceKeystore::start(
+                    Box::new(address),
+                    keys,
+                    timeout,
+                    self.changes.clone(),
+                    tasks.new_group(),
+                )
             })
             .collect()
     }
 
-    fn start_tokens(&self, data_dir: &Path, sign_timeout: Duration) -> Vec<Arc<dyn Keystore>> {
+    fn start_tokens(
+        &self,
+        data_dir: &Path,
+        sign_timeout: Duration,
+        tasks: &Tasks,
+    ) -> Vec<Arc<dyn Keystore>> {
         let config = |token| token_config(token, &self.config, sign_timeout);
         let pins = |token: &TokenSource| Arc::new(PinSource::new(token.pin.clone(), data_dir));
 
@@ -178,11 +192,22 @@ impl Keyring {
             let changes = self.changes.clone();
             match keystore {
                 KeystoreConfig::Pkcs11(token) => {
-                    let store = TokenKeystore::start(config(token), pins(token), changes);
+                    let store = TokenKeystore::start(
+                        config(token),
+                        pins(token),
+                        changes,
+                        tasks.new_group(),
+                    );
                     stores.push(Arc::new(store));
                 }
                 KeystoreConfig::Sealed { dir, token, .. } => {
-                    let store = SealedKeystore::start(dir, config(token), pins(token), changes);
+                    let store = SealedKeystore::start(
+                        dir,
+                        config(token),
+                        pins(token),
+                        changes,
+                        tasks.new_group(),
+                    );
                     stores.push(Arc::new(store));
                 }
                 KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => {}

@@ -17,7 +17,7 @@ use hsm::{HsmError, HsmErrorKind};
 use raft_store::runtime::run_blocking;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::keystore::{Keystore, KeystoreProblems, Signer, Signers};
@@ -26,6 +26,7 @@ use super::sealed::{self, Sealed};
 use super::share::{self, Share, Shares};
 use super::share_file::{self, ShareFile, ShareSecret};
 use crate::exit::ExitError;
+use crate::tasks::Tasks;
 
 /// The bounds of the exponential backoff while the token is unavailable.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
@@ -44,7 +45,7 @@ type RefreshRequest = std_mpsc::Sender<()>;
 /// The sealed files in one directory. Dropping the keystore stops its background task.
 pub(super) struct SealedKeystore {
     // Declared first, so that the task is aborted before its channels close.
-    _task: JoinSet<()>,
+    _tasks: Tasks,
     dir: PathBuf,
     pins: Arc<CachedPinStore>,
     keys: watch::Receiver<UnsealedKeys>,
@@ -58,6 +59,7 @@ impl SealedKeystore {
         config: TokenConfig,
         pins: SharedPinStore,
         changes: watch::Sender<()>,
+        tasks: Tasks,
     ) -> Self {
         let pins = Arc::new(CachedPinStore::new(pins));
         let (refresh, requests) = mpsc::unbounded_channel();
@@ -73,15 +75,14 @@ impl SealedKeystore {
             changes,
             refresh: requests,
         };
-        let mut task = JoinSet::new();
-        task.spawn(unsealer.run());
+        tasks.spawn("sealed keystore", unsealer.run());
 
         Self {
             dir: dir.to_owned(),
             pins,
             keys,
             refresh,
-            _task: task,
+            _tasks: tasks,
         }
     }
 }

@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{Digest, PublicKey, PublicKeyHash, Signature};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{KeystoreConfig, TokenSource};
+use crate::tasks::Tasks;
 
 /// The hidden command that runs this program as a module process.
 pub const COMMAND: &str = "pkcs11-module";
@@ -40,7 +40,7 @@ const NODE_ONLY_VARIABLES: [&str; 3] = [
 pub(super) struct TokenKeystore {
     module: Arc<Module>,
     timing: Arc<Mutex<KeystoreTiming>>,
-    _notifier: JoinSet<()>,
+    _tasks: Tasks,
 }
 
 impl TokenKeystore {
@@ -49,12 +49,13 @@ impl TokenKeystore {
         config: TokenConfig,
         pins: SharedPinStore,
         changes: watch::Sender<()>,
+        tasks: Tasks,
     ) -> Self {
-        let module = Arc::new(Module::start(config, pins));
+        let spawn = |supervisor| tasks.spawn("HSM supervisor", supervisor);
+        let module = Arc::new(Module::start_with(config, pins, spawn));
 
         let mut status = module.status();
-        let mut notifier = JoinSet::new();
-        notifier.spawn(async move {
+        tasks.spawn("HSM status", async move {
             while status.changed().await.is_ok() {
                 changes.send_replace(());
             }
@@ -63,7 +64,7 @@ impl TokenKeystore {
         Self {
             module,
             timing: Arc::default(),
-            _notifier: notifier,
+            _tasks: tasks,
         }
     }
 

@@ -14,12 +14,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::runtime;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::Ticker;
 use crate::config::Times;
+use crate::tasks::Tasks;
 
 pub use evaluate::{Check, Health, HealthEvaluator, NodeRole};
 pub use facts::{HealthFacts, HealthFactsSource};
@@ -38,6 +38,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 pub struct Monitor {
     source: HealthFactsSource,
     latest: watch::Receiver<Evaluation>,
+    _tasks: Arc<Tasks>,
 }
 
 #[derive(Debug)]
@@ -48,7 +49,7 @@ struct Evaluation {
 
 impl Monitor {
     /// Starts evaluating the facts from `source`.
-    pub fn start(source: HealthFactsSource, times: &Times, ticker: Ticker) -> Self {
+    pub fn start(source: HealthFactsSource, times: &Times, ticker: Ticker, tasks: Tasks) -> Self {
         let mut evaluator = HealthEvaluator::new(times);
         let facts = Arc::clone(&source);
         let mut evaluate = move || {
@@ -60,17 +61,19 @@ impl Monitor {
         };
 
         let (sender, latest) = watch::channel(evaluate());
-        runtime::spawn(async move {
+        tasks.spawn("health check", async move {
             let mut ticks = ticker.interval(INTERVAL);
             loop {
-                tokio::select! {
-                    () = sender.closed() => return,
-                    _ = ticks.tick() => drop(sender.send_replace(evaluate())),
-                }
+                ticks.tick().await;
+                sender.send_replace(evaluate());
             }
         });
 
-        Self { source, latest }
+        Self {
+            source,
+            latest,
+            _tasks: Arc::new(tasks),
+        }
     }
 
     pub fn facts(&self) -> HealthFacts {

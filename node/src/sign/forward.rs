@@ -10,17 +10,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_store::replica::CommitError;
-use raft_store::runtime::in_simulated_process;
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::RequestContext;
 use crate::cluster::{Cluster, View};
 use crate::peers::FORWARDED_MAX;
 use crate::request::reply::{Failed, Reply};
+use crate::tasks::Tasks;
 
 /// How long to wait before trying the same leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -35,17 +34,17 @@ pub(super) struct Forwarder {
     /// Set when a request has waited that long, and cleared when this node learns of a leader.
     leaderless: Arc<AtomicBool>,
     /// Aborts [`watch_for_leader`] when the forwarder is dropped.
-    _watcher: JoinSet<()>,
+    _watcher: Tasks,
 }
 
 impl Forwarder {
     pub(super) fn new(cluster: Cluster, wait_max: Duration) -> Self {
         let leaderless = Arc::new(AtomicBool::new(false));
-        let mut watcher = JoinSet::new();
-        watcher.spawn(in_simulated_process(watch_for_leader(
-            cluster.clone(),
-            Arc::clone(&leaderless),
-        )));
+        let watcher = cluster.vital_tasks();
+        watcher.spawn(
+            "forwarding",
+            watch_for_leader(cluster.clone(), Arc::clone(&leaderless)),
+        );
 
         Self {
             cluster,

@@ -71,6 +71,7 @@ fn is_reported_elsewhere(fault: &Fault, node: &NodeReport) -> bool {
         | Fault::OpenSigner { .. }
         | Fault::Certificate { .. }
         | Fault::DamagedData { .. }
+        | Fault::CrashedTask { .. }
         | Fault::Other => false,
     }
 }
@@ -105,6 +106,12 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
             "Signing continues, but a restored disk could go unnoticed. Repair that volume before \
              you restart the node, which needs it to start.",
         ),
+        Fault::CrashedTask { .. } => problem(Code::Setting, Severity::Soon)
+            .with_aspect("crashed_task")
+            .with_fix(
+                "This is a bug in Quorate, and a safeguard may be off until the node restarts. \
+                 Restart the affected nodes one at a time, and report the panic in their logs.",
+            ),
         Fault::DamagedData { error } => storage::damaged_data(facts, names, error),
         Fault::UnreadableFiles { error } => storage::unreadable_files(&nodes, error),
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {

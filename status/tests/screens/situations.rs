@@ -242,6 +242,10 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         node.damaged = true;
         node.facts.diagnostics.faults = vec![Fault::DamagedData { error }];
     }),
+    ("crashed background task", |facts| {
+        let name = "mempool".to_owned();
+        facts.nodes[2].facts.diagnostics.faults = vec![Fault::CrashedTask { name }];
+    }),
     ("hung guard mirror", |facts| {
         let error = "writes to /mnt/nas/guard are hanging".to_owned();
         facts.nodes[2].facts.diagnostics.faults = vec![Fault::StaleGuard { error }];

@@ -89,6 +89,7 @@ pub(super) async fn start_node(
             HealthFacts::source(&cluster),
             &environment.plan.times(),
             cluster.ticker(),
+            cluster.vital_tasks(),
         ))
     } else {
         None

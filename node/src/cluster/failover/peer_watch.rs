@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::hello::Boot;
-use raft_store::runtime::in_simulated_process;
 use rules::NodeId;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Context;
@@ -37,7 +36,7 @@ struct Watcher {
 /// Runs until it is aborted.
 pub(in crate::cluster) async fn run(context: Arc<Context>) {
     let mut view = context.view.subscribe();
-    let mut tasks = JoinSet::new();
+    let tasks = context.tasks.new_group();
     let mut watchers = BTreeMap::<NodeId, Watcher>::new();
 
     loop {
@@ -52,12 +51,10 @@ pub(in crate::cluster) async fn run(context: Arc<Context>) {
         for (_, watcher) in outdated {
             watcher.task.abort();
         }
-        // Reap finished tasks so that the set doesn't grow.
-        while tasks.try_join_next().is_some() {}
 
         for (id, boot) in boots {
             watchers.entry(id).or_insert_with(|| {
-                let task = tasks.spawn(in_simulated_process(watch(Arc::clone(&context), id, boot)));
+                let task = tasks.spawn("peer watch", watch(Arc::clone(&context), id, boot));
                 Watcher { boot, task }
             });
         }

@@ -50,8 +50,10 @@ impl Rivals {
         };
 
         // Use a separate task, so that the shutdown continues even if the sender disconnects.
-        self.context
-            .spawn(Arc::clone(self).fence(Arc::clone(raft_node), order));
+        self.context.tasks.spawn(
+            "fencing",
+            Arc::clone(self).fence(Arc::clone(raft_node), order),
+        );
     }
 
     async fn fence(self: Arc<Self>, raft_node: Arc<RaftNode>, order: FencingSignatures) {

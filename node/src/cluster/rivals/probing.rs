@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::codec;
-use raft_store::runtime::in_simulated_process;
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use rules::state::NodeStatus;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::Rivals;
@@ -32,23 +31,22 @@ pub(super) async fn run(cluster: &Cluster) {
     let rivals = &cluster.0.rivals;
     let context = &rivals.context;
     let mut tick = context.ticker.interval(context.times.hello_interval);
-    let mut tasks = JoinSet::new();
+    let tasks = context.tasks.new_group();
     let mut probes = BTreeMap::<Address, AbortHandle>::new();
     let mut verdicts_seen = BTreeMap::new();
     let mut has_logged_removal = false;
 
     loop {
         tick.tick().await;
-        // Reap aborted tasks so that the set doesn't grow.
-        while tasks.try_join_next().is_some() {}
 
         let mut previous = std::mem::take(&mut probes);
         for address in rivals.update_probe_targets() {
             let probe = match previous.remove(&address) {
                 Some(probe) => probe,
-                None => tasks.spawn(in_simulated_process(
+                None => tasks.spawn(
+                    "cluster discovery",
                     Arc::clone(rivals).probe_repeatedly(address.clone()),
-                )),
+                ),
             };
             probes.insert(address, probe);
         }

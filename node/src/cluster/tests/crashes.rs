@@ -1,4 +1,4 @@
-//! A panic inside openraft.
+//! A panic inside openraft or one of the cluster's own tasks.
 
 use tokio::time::timeout;
 
@@ -48,4 +48,18 @@ async fn a_panic_in_the_state_machine_stops_the_node() {
         .await
         .expect("the node must stop");
     assert_eq!(error.exit, Exit::Failed, "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_cluster_task_stops_the_node() {
+    let world = World::enrolled().await;
+    let node = &world.nodes[&world.leader().await];
+    let tasks = &node.0.context.tasks;
+    tasks.spawn("election", async { panic!("injected by the test") });
+
+    let error = timeout(TIMEOUT, node.wait_for_fatal_error())
+        .await
+        .expect("the node must stop");
+    assert_eq!(error.exit, Exit::Failed, "{error}");
+    assert!(error.message.contains("election task"), "{error}");
 }

@@ -25,8 +25,7 @@ async fn a_forwarded_command_is_proposed_only_if_every_member_can_read_it() {
     // Stop the background tasks, which would overwrite the edited view.
     let node = &world.nodes[&leader];
     let context = &node.0.context;
-    let mut tasks = std::mem::take(&mut *context.tasks.lock());
-    tasks.shutdown().await;
+    context.tasks.shutdown().await;
     context.view.send_replace(view);
     let replica = node.replica().unwrap();
 

@@ -7,6 +7,7 @@ use tokio::time::{advance, timeout};
 use super::state::{Position, RESPONSE_TIME_MAX};
 use super::*;
 use crate::config::SignerAddress;
+use crate::tasks::Tasks;
 
 fn start_mock(
     model: Model,
@@ -92,6 +93,7 @@ async fn an_unfamiliar_403_passes_the_check_only_if_the_signer_has_always_answer
         [key.hash()],
         RESPONSE_TIME_MAX,
         watch::Sender::default(),
+        Tasks::new(|name| panic!("the {name} task crashed")),
     );
 
     for (forbidden, passes) in [

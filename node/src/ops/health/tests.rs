@@ -20,6 +20,7 @@ use crate::metrics::{Metrics, RequestRoute, Stage};
 use crate::ops::{Ops, serve_ops};
 use crate::peers::peer_table::PeerState;
 use crate::request::reply::Reply;
+use crate::tasks::Tasks;
 
 fn leader() -> HealthFacts {
     HealthFacts {
@@ -219,7 +220,12 @@ async fn probe(facts: HealthFacts) -> Probe {
     let facts = Arc::new(Mutex::new(facts));
     let shared = Arc::clone(&facts);
     let source: HealthFactsSource = Arc::new(move || shared.lock().unwrap().clone());
-    let monitor = Monitor::start(source, &Times::default(), Ticker::start());
+    let monitor = Monitor::start(
+        source,
+        &Times::default(),
+        Ticker::start(),
+        Tasks::new(|name| panic!("the {name} task crashed")),
+    );
 
     let metrics = Arc::new(Metrics::default());
     let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), None);

@@ -5,6 +5,7 @@ use rules::NodeId;
 use super::*;
 use crate::cluster::{Ticker, View};
 use crate::ops::health;
+use crate::tasks::Tasks;
 
 #[tokio::test(start_paused = true)]
 async fn every_reply_is_counted_by_its_result_r45() {
@@ -121,7 +122,12 @@ async fn the_metrics_show_each_high_watermark() {
         },
         ..Default::default()
     });
-    let monitor = health::Monitor::start(source, &Times::default(), Ticker::start());
+    let monitor = health::Monitor::start(
+        source,
+        &Times::default(),
+        Ticker::start(),
+        Tasks::new(|name| panic!("the {name} task crashed")),
+    );
     let node = &world.nodes[&NodeId(1)];
     let replica = node.path.replica().clone();
     node.metrics
