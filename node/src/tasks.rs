@@ -7,13 +7,14 @@
 //! `tests/tidy/tasks.rs` lists the modules that can spawn in any other way.
 
 use std::fmt;
-use std::panic::AssertUnwindSafe;
+use std::future::pending;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raft_store::runtime::in_simulated_process;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet, spawn_blocking};
 
 /// A group of background tasks. Dropping it aborts them.
 pub struct Tasks {
@@ -74,10 +75,25 @@ impl fmt::Debug for Tasks {
     }
 }
 
+/// Runs blocking work on another thread. If the work panics, so does the calling task.
+pub(crate) async fn unblock<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match propagate_panic(spawn_blocking(work).await) {
+        Some(output) => output,
+        // The runtime is shutting down, and is about to drop the caller too.
+        None => pending().await,
+    }
+}
+
+/// Returns the output of a joined task, or `None` if it was canceled. Its panic becomes the caller's.
+pub(crate) fn propagate_panic<T>(joined: Result<T, JoinError>) -> Option<T> {
+    match joined {
+        Ok(output) => Some(output),
+        Err(error) => resume_unwind(error.try_into_panic().ok()?),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
-
     use tokio::sync::mpsc;
 
     use super::*;
@@ -94,6 +110,12 @@ mod tests {
         tokio::task::yield_now().await;
         assert_eq!(panics.try_recv(), Ok("panicking"));
         assert!(!survivor.is_finished());
+
+        let blocking = tasks.spawn("blocking", unblock(|| panic!("injected by the test")));
+        while !blocking.is_finished() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(panics.try_recv(), Ok("blocking"));
 
         drop(tasks);
         assert_eq!(panics.recv().await, None);

@@ -6,7 +6,7 @@ use crate::source::modules;
 
 /// The ways to start a task without `node::tasks::Tasks`.
 const SPAWNERS: [&str; 5] = [
-    "JoinSet::new(",
+    "JoinSet::",
     "runtime.spawn(",
     "runtime::spawn",
     "task::spawn(",
@@ -14,7 +14,7 @@ const SPAWNERS: [&str; 5] = [
 ];
 
 /// The modules that use one of them, and how often. Each of their tasks serves one request or one
-/// connection, so a panic fails only that (R45).
+/// connection, so a panic fails only that (R45), unless a watched task propagates it.
 const SHORT_LIVED: [(&str, usize); 11] = [
     ("api::body", 1),
     ("cluster::gossip", 1),

@@ -39,6 +39,7 @@ use crate::hello::{Extensions, Latency};
 use crate::peers::peer_table::{NumberedHello, ReceivedHello};
 use crate::peers::transport::{CallError, Peer, RequestKind};
 use crate::peers::trust::PeerTrust;
+use crate::tasks::propagate_panic;
 
 /// Creates this node's hellos and handles those of its peers.
 pub(super) struct Gossip {
@@ -90,7 +91,10 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
                 previous_status = status;
                 has_changed
             }
-            Some(_) = tasks.join_next() => false,
+            Some(joined) = tasks.join_next() => {
+                propagate_panic(joined);
+                false
+            }
             _ = tick.tick() => false,
         };
         if has_urgent_update {

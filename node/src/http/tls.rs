@@ -19,7 +19,6 @@ use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use status::Fault;
 use tezos::sanitize::shell_quote;
 use tokio::signal::unix::Signal;
-use tokio::task::spawn_blocking;
 use tokio::time::interval;
 use tokio_rustls::TlsAcceptor;
 use zeroize::Zeroizing;
@@ -28,6 +27,7 @@ use crate::config::TlsFiles;
 use crate::exit::{Exit, ExitError};
 use crate::input::{self, CONFIG_BYTES_MAX};
 use crate::metrics::Faults;
+use crate::tasks::unblock;
 use crate::tls_provider::default_provider;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -78,9 +78,7 @@ impl Certificate {
             };
             let certificate = Arc::clone(&self);
             // A read can hang, for example on a network share.
-            let Ok(renewed) = spawn_blocking(move || certificate.renew()).await else {
-                continue;
-            };
+            let renewed = unblock(move || certificate.renew()).await;
 
             match &renewed {
                 Ok(Renewal::Replaced) => tracing::info!("using the new HTTPS certificate"),

@@ -17,7 +17,6 @@ use hsm::{HsmError, HsmErrorKind};
 use raft_store::runtime::run_blocking;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::{mpsc, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::keystore::{Keystore, KeystoreProblems, Signer, Signers};
@@ -27,6 +26,7 @@ use super::share::{self, Share, Shares};
 use super::share_file::{self, ShareFile, ShareSecret};
 use crate::exit::ExitError;
 use crate::tasks::Tasks;
+use crate::tasks::unblock;
 
 /// The bounds of the exponential backoff while the token is unavailable.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
@@ -313,8 +313,8 @@ impl Unsealer {
             }
 
             let pins = Arc::clone(&self.pins);
-            let has_new_pin = spawn_blocking(move || pins.has_new_pin()).await;
-            if has_new_pin.unwrap_or_default() {
+            let has_new_pin = unblock(move || pins.has_new_pin()).await;
+            if has_new_pin {
                 return None;
             }
         }

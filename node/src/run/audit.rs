@@ -28,12 +28,12 @@ use rustix::fs::{Access, access};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use tokio::signal::unix::Signal;
-use tokio::task::spawn_blocking;
 use tokio::time::interval;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use crate::exit::{Exit, ExitError};
+use crate::tasks::unblock;
 
 /// How often to check that the path still refers to the open file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -194,16 +194,14 @@ pub(super) async fn reopen_audit(mut hangup: Signal, audit: Option<Arc<AuditFile
         let Some(audit) = audit.clone() else { continue };
 
         // The file system can hang, which must not stop the tasks that sign.
-        let reopened = spawn_blocking(move || {
+        let reopened = unblock(move || {
             if requested || audit.is_detached() {
                 Some(audit.reopen())
             } else {
                 None
             }
         });
-        let Ok(result) = reopened.await else {
-            continue;
-        };
+        let result = reopened.await;
 
         match &result {
             Some(Ok(())) => tracing::info!("reopened the audit file"),

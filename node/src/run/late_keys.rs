@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use raft_store::data_dir::{FileId, file_id};
 use status::Fault;
-use tokio::task::spawn_blocking;
 
 use super::systemd;
 use crate::cluster::Ticker;
@@ -16,6 +15,7 @@ use crate::exit::{Exit, ExitError};
 use crate::keys::device::listeners::{Exposure, diagnose_exposure};
 use crate::keys::{Keyring, PastFailures};
 use crate::metrics::Faults;
+use crate::tasks::unblock;
 
 /// How often to check whether the keystores' files have appeared or been replaced.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -82,10 +82,8 @@ impl LateKeys {
 
             let config = Arc::clone(&self.config);
             // Even a `stat` can hang, for example on a network share.
-            let probe = spawn_blocking(move || (file_ids(&config), find_exposed_signer(&config)));
-            let Ok((files, exposed_signer)) = probe.await else {
-                return;
-            };
+            let probe = unblock(move || (file_ids(&config), find_exposed_signer(&config)));
+            let (files, exposed_signer) = probe.await;
             faults.set("signers", exposed_signer);
 
             let is_due = self.error.is_some() && opened_at.elapsed() > RETRY_INTERVAL;
@@ -94,10 +92,8 @@ impl LateKeys {
             }
 
             let keyring = Arc::clone(&self.keyring);
-            let reload = spawn_blocking(move || keyring.reload(PastFailures::Keep, RELOAD_TIMEOUT));
-            let Ok(opened) = reload.await else {
-                return;
-            };
+            let reload = unblock(move || keyring.reload(PastFailures::Keep, RELOAD_TIMEOUT));
+            let opened = reload.await;
             let error = opened.err().map(|error| error.message);
             match &error {
                 None => tracing::info!("opened all keystores"),
