@@ -41,7 +41,7 @@ impl ChainMonitor {
             };
 
             lookups.add_new(replica.state().last_gaps(node.chain()));
-            lookups.expire(times.minute().saturating_mul(RETRY_MINUTES));
+            let expired = lookups.expire(times.minute().saturating_mul(RETRY_MINUTES));
             self.forget_finished_periods(&replica.state(), node.chain());
             if !cluster.view().borrow().is_leader {
                 continue;
@@ -54,6 +54,7 @@ impl ChainMonitor {
                 node: &node,
                 times: &times,
             };
+            leader.log_unfinished(&expired);
             leader.start_periods(&lookups).await;
             if let Err(error) = leader.read_blocks(&mut lookups).await {
                 if failure_log.try_acquire() {
@@ -118,6 +119,20 @@ impl Leader<'_> {
             }
         }
         result
+    }
+
+    fn log_unfinished(&self, expired: &[Lookup]) {
+        let state = self.replica.state();
+        for lookup in expired {
+            if lookup.wanted_levels(&state, self.node.chain()).count() > 0 {
+                tracing::error!(
+                    key = %lookup.key,
+                    resumed_at = %lookup.gap.resumed_at,
+                    "gave up reading the blocks from before this key resumed; make sure that no \
+                     other signer is using it"
+                );
+            }
+        }
     }
 
     /// Judges what the lookups have found against each key's current state. An edit that is refused
@@ -209,9 +224,10 @@ impl Lookups {
         }
     }
 
-    fn expire(&mut self, lifetime: Duration) {
+    fn expire(&mut self, lifetime: Duration) -> Vec<Lookup> {
         self.recent
-            .retain(|lookup| lookup.started_at.elapsed() < lifetime);
+            .extract_if(.., |lookup| lookup.started_at.elapsed() >= lifetime)
+            .collect()
     }
 
     /// Keys that return together need the same blocks, which are then read only once.
@@ -242,45 +258,4 @@ impl Lookup {
 }
 
 #[cfg(test)]
-mod tests {
-    use rules::command::Edit;
-    use rules::state::{Chains, EnrolledKey};
-    use tezos::{Curve, SecretKey};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_block_is_wanted_until_it_has_been_read_or_its_lookup_has_expired() {
-        const LIFETIME: Duration = Duration::from_secs(60);
-
-        let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-        let hash = secret.public_key().hash();
-        let policy = Edit::default().into_new_policy(Chains::Any {
-            first_level: Level::ZERO,
-        });
-        let key = EnrolledKey {
-            enabled: true,
-            ..EnrolledKey::new(secret.public_key().clone(), policy, 0)
-        };
-        let mut state = State::default();
-        state.keys.insert(hash, key);
-
-        let count_wanted = |lookups: &mut Lookups, resumed_at| {
-            let resumed_at = Level::new(resumed_at).unwrap();
-            lookups.add_new([(hash, Gap { resumed_at })].into_iter());
-            lookups.expire(LIFETIME);
-            lookups.wanted_levels(&state, ChainId::MAINNET).len()
-        };
-
-        let mut lookups = Lookups::default();
-        assert_eq!(count_wanted(&mut lookups, 100), 10);
-        lookups.record(Level::new(95).unwrap(), &BTreeSet::new());
-        assert_eq!(count_wanted(&mut lookups, 100), 9);
-
-        // A small baker's next gap must not displace an unfinished lookup.
-        for expected in [19, 10, 0, 0] {
-            tokio::time::advance(LIFETIME / 2).await;
-            assert_eq!(count_wanted(&mut lookups, 200), expected);
-        }
-    }
-}
+mod tests;

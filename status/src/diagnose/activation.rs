@@ -72,7 +72,8 @@ fn attested_elsewhere(facts: &Facts, key: &KeyFacts) -> Option<Level> {
         .nodes
         .iter()
         .filter_map(|node| node.facts.diagnostics.suspected_signers.get(&key.hash))
-        .find(|suspected| Some(suspected.first_level) == key.first_level)
+        // A higher first level belongs to a later period, such as that of `key enable`.
+        .find(|suspected| key.first_level <= Some(suspected.first_level))
         .map(|suspected| suspected.attested_level)
 }
 

@@ -502,6 +502,15 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         key.last_miss_age_s = Some(5);
         key.first_level = Some(level(HEAD + 20));
     }),
+    ("paused after a gap", |facts| {
+        let suspected = status::SuspectedSigner {
+            attested_level: level(HEAD - 1),
+            first_level: level(HEAD + 30),
+        };
+        let key = the_key(facts);
+        key.first_level = Some(suspected.first_level);
+        facts.nodes[1].facts.diagnostics.suspected_signers = [(key.hash, suspected)].into();
+    }),
     ("not asked", |facts| {
         the_key(facts).last_signed = [].into();
         the_key(facts).last_miss_age_s = None;

@@ -82,6 +82,7 @@ async fn assert_loses_nothing(playbook: &Playbook, level: u32, blocks: u64) {
     wait_for("the lookup", PATIENCE, has_read).await.unwrap();
     bakery.wait_for_mempool_polls().await;
 
+    assert_eq!(bakery.chain.requests(BLOCK_RPC), expected, "{level}");
     assert_eq!(bakery.policy().await.generation, generation, "{level}");
     bakery.bake(level + 1, Kind::ALL).await;
 }
@@ -110,8 +111,17 @@ async fn a_cluster_that_returns_beside_another_signer_disables_its_key_r24() {
         "{logs}"
     );
 
+    // The next leader starts no second period, and still finds the proof.
+    let generation = bakery.policy().await.generation;
+    let leader = bakery.world.leader().await;
+    playbook.0.world.kill(leader);
+    playbook.0.world.start(leader);
+    playbook.0.world.ready().await;
+    playbook.0.wait_for_mempool_polls().await;
+    assert_eq!(playbook.0.policy().await.generation, generation);
+
     playbook.detect_other_signer(404).await;
-    assert!(!bakery.policy().await.enabled);
+    assert!(!playbook.0.policy().await.enabled);
 }
 
 #[tokio::test]
@@ -190,13 +200,14 @@ async fn outages_rare_rights_and_a_handover_lose_no_level_r24() {
 
     playbook.succeeds(1, "key disable $KEY").await;
     attest_elsewhere(&playbook, 452..=600);
+    playbook.0.chain.facts().level = 611;
     playbook
         .succeeds(1, "key enroll $KEY --watermarks $CHAIN=600")
         .await;
-    assert_loses_nothing(&playbook, 601, 0).await;
+    assert_loses_nothing(&playbook, 611, 0).await;
 
     // The operator stops a temporary signer, and closes its levels.
-    attest_elsewhere(&playbook, 603..=700);
+    attest_elsewhere(&playbook, 613..=700);
     playbook
         .succeeds(1, "watermarks raise $KEY --chain $CHAIN --level 700")
         .await;
@@ -231,6 +242,7 @@ async fn a_recovered_cluster_loses_no_level_to_its_predecessors_attestations_r24
     attest_elsewhere(&playbook, 101..=200);
 
     let Playbook(bakery) = &playbook;
+    let blocks_read = bakery.chain.requests(BLOCK_RPC);
     for level in [201, 202] {
         bakery.chain.wait_for_requests("header", 3).await;
         bakery.wait_for_mempool_polls().await;
@@ -239,4 +251,5 @@ async fn a_recovered_cluster_loses_no_level_to_its_predecessors_attestations_r24
             .await
             .signature();
     }
+    assert_eq!(bakery.chain.requests(BLOCK_RPC), blocks_read);
 }
