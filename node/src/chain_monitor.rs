@@ -11,6 +11,7 @@
 mod activity;
 mod blocks;
 mod counting;
+mod dal;
 mod inactive;
 mod look_back;
 mod metrics;
@@ -31,6 +32,7 @@ use status::SuspectedSigner;
 use tezos::PublicKeyHash;
 
 use crate::records::Records;
+pub(crate) use poll::REFRESH_MINUTES;
 pub use watching::Mempool;
 pub(crate) use watching::OctezMempool;
 

@@ -30,8 +30,9 @@ pub use diagnose::{
     diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
 };
 pub use facts::{
-    Activation, BLOCK_TIME_S, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks,
-    NodeFacts, NodeReport, RecentMisses, Role, StuckReason, UnreachableReason,
+    Activation, BLOCK_TIME_S, BakerMisses, DalParticipation, DalSlots, Delegate, DelegateKey,
+    Facts, KeyFacts, LostBlocks, NodeFacts, NodeReport, RecentMisses, Role, StuckReason,
+    UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};

@@ -11,7 +11,10 @@ pub(super) struct KeyActivity {
     /// Whether the key is enabled and isn't a companion key.
     pub(super) is_expected_to_bake: bool,
     pub(super) first_level: Option<Level>,
-    /// The last attested level, or the highest watermark of a key that has never attested.
+    /// Unlike `attestations`, this survives a restart.
+    pub(super) last_attestation: Option<Level>,
+    /// The last attested level, or the highest watermark of a key that has never attested. A baker
+    /// that now only preattests therefore counts as quiet.
     pub(super) highest_level: Option<Level>,
     pub(super) attestations: GrantHistory,
     pub(super) blocks: GrantHistory,
@@ -24,11 +27,13 @@ impl KeyActivity {
         chain: ChainId,
         state: &StateRef<'_>,
     ) -> Self {
+        let last_attestation = last_attestation(key, chain);
         Self {
             hash,
             is_expected_to_bake: key.enabled && key.policy.role != KeyRole::Companion,
             first_level: key.policy.chains.first_level(chain),
-            highest_level: highest_level(key, chain),
+            last_attestation,
+            highest_level: last_attestation.or_else(|| Some(key.highest_watermark(chain)?.level)),
             attestations: state.grant_history(hash, chain, Kind::Attestation),
             blocks: state.grant_history(hash, chain, Kind::Block),
         }
@@ -58,13 +63,10 @@ impl KeyActivity {
     }
 }
 
-/// Prefers the last attestation, so that a baker that now only preattests counts as quiet. A
-/// watermark without a granted message was merely closed, so it isn't an attestation.
-fn highest_level(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
+/// A watermark without a granted message was merely closed, so it isn't an attestation.
+fn last_attestation(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
     key.watermarks
         .get(&(chain, Kind::Attestation))
         .filter(|watermark| watermark.granted_digest().is_some())
-        .map(|watermark| watermark.level_round)
-        .or_else(|| key.highest_watermark(chain))
-        .map(|highest| highest.level)
+        .map(|watermark| watermark.level_round.level)
 }

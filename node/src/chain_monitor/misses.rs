@@ -169,6 +169,7 @@ mod tests {
             is_expected_to_bake: true,
             first_level: None,
             highest_level: None,
+            last_attestation: None,
             attestations: GrantHistory::default(),
             blocks: GrantHistory::default(),
         };

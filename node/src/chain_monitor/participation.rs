@@ -162,7 +162,7 @@ impl Participation<'_> {
 
     /// Returns the block that has the previous cycle's total, and that total.
     async fn previous_total(&self, position: CyclePosition) -> Option<(Level, u32)> {
-        let block = Level::new(position.cycle_start().checked_sub(2)?)?;
+        let block = position.previous_totals_block()?;
         let total = self.node.missed_levels_at(self.baker, block).await.ok()?;
         Some((block, total))
     }

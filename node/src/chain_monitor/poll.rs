@@ -11,6 +11,7 @@ use tezos::{Level, PublicKeyHash};
 use tokio::sync::{Mutex, OnceCell};
 
 use super::activity::KeyActivity;
+use super::dal;
 use crate::hello::tally::{LevelCounter, Tally};
 use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::{Attesters, CyclePosition};
@@ -18,8 +19,8 @@ use crate::octez_node::delegate::{Attesters, CyclePosition};
 /// How long to wait before retrying an RPC that is expensive or usually blocked.
 const RETRY_MINUTES: u32 = 60;
 
-/// How often to refresh the delegate's registration and upcoming protocols.
-const REFRESH_MINUTES: u32 = 5;
+/// How often to refresh the delegate's registration and DAL participation, and upcoming protocols.
+pub(crate) const REFRESH_MINUTES: u32 = 5;
 
 /// The responses and retry timers that a leader keeps for one key during one cycle.
 #[derive(Default)]
@@ -114,6 +115,9 @@ impl Poll<'_> {
             if is_due || tally.activation_level.is_none() {
                 tally.activation_level = self.activation_level(tally, key.hash).await;
             }
+        }
+        if is_due {
+            dal::refresh(self.node, self.position, tally, key).await;
         }
     }
 

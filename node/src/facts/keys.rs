@@ -9,6 +9,7 @@ use status::{BakerMisses, Delegate, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
+use crate::chain_monitor::REFRESH_MINUTES;
 use crate::hello::SharedRecords;
 use crate::hello::tally::{MissedAttestations, Tally, TallyPeriod};
 
@@ -96,6 +97,7 @@ impl Sources<'_> {
             lost_blocks: tally
                 .and_then(|tally| tally.lost_blocks.clone())
                 .map(|(lost, found_at_s)| (lost, self.age_s(found_at_s))),
+            is_dal_stalled: tally.is_some_and(|tally| self.is_dal_stalled(tally)),
             denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
@@ -128,6 +130,14 @@ impl Sources<'_> {
     fn baker_misses(&self, tally: &Tally) -> Option<BakerMisses> {
         let counted_at_s = tally.missed?.at_s;
         tally.baker_misses.filter(|_| self.is_current(counted_at_s))
+    }
+
+    fn is_dal_stalled(&self, tally: &Tally) -> bool {
+        // Without new readings, nothing could clear the problem.
+        let stale_after_s = self.stale_after_s.saturating_mul(REFRESH_MINUTES.into());
+        tally.dal.is_some_and(|(participation, read_at_s)| {
+            participation.has_stopped() && self.age_s(read_at_s) < stale_after_s
+        })
     }
 
     fn has_lost_miss_count(&self, tally: &Tally) -> bool {

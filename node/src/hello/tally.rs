@@ -5,7 +5,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::{BakerMisses, Delegate, DelegateKey, LostBlocks, RecentMisses};
+use status::{BakerMisses, DalParticipation, Delegate, DelegateKey, LostBlocks, RecentMisses};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -91,6 +91,10 @@ pub(crate) struct Tally {
     /// Why octez-node's list of the delegate's keys couldn't be understood.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delegate_keys_error: Option<String>,
+    /// The delegate's DAL participation, and when it was last read. Versions up to 0.10.0 neither
+    /// send nor keep this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) dal: Option<(DalParticipation, u64)>,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -188,6 +192,7 @@ impl Tally {
             last_judged_block: None,
             lost_blocks: None,
             delegate_keys_error: None,
+            dal: None,
         }
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use status::DalSlots;
 use tezos::{Level, PublicKeyHash};
 
 use super::attestations::signed_by;
@@ -27,6 +28,11 @@ impl CyclePosition {
         self.level.get().saturating_sub(self.cycle_position)
     }
 
+    /// Returns the block with the previous cycle's totals, which its last block has already reset.
+    pub(crate) fn previous_totals_block(self) -> Option<Level> {
+        Level::new(self.cycle_start().checked_sub(2)?)
+    }
+
     /// Returns whether the head is the last block of its cycle.
     pub(crate) const fn ends_cycle(self, cycle_length: u32) -> bool {
         self.cycle_position.saturating_add(1) == cycle_length
@@ -41,6 +47,12 @@ struct Constants {
 #[derive(Deserialize)]
 struct Participation {
     missed_levels: u32,
+}
+
+#[derive(Deserialize)]
+struct DalCounts {
+    delegate_attested_dal_slots: u32,
+    delegate_attestable_dal_slots: u32,
 }
 
 #[derive(Deserialize)]
@@ -86,6 +98,23 @@ impl OctezNode {
         let path =
             format!("/chains/main/blocks/{block}/context/delegates/{delegate}/participation");
         Ok(self.get::<Participation>(&path).await?.missed_levels)
+    }
+
+    /// Returns a delegate's DAL slots as of `block`, which must belong to `cycle`.
+    pub(crate) async fn dal_slots(
+        &self,
+        delegate: PublicKeyHash,
+        block: Level,
+        cycle: u32,
+    ) -> Result<DalSlots, OctezError> {
+        let path =
+            format!("/chains/main/blocks/{block}/context/delegates/{delegate}/dal_participation");
+        let counts: DalCounts = self.get(&path).await?;
+        Ok(DalSlots {
+            cycle,
+            attested: counts.delegate_attested_dal_slots,
+            attestable: counts.delegate_attestable_dal_slots,
+        })
     }
 
     /// Returns the number of denunciations for which a delegate will be slashed.

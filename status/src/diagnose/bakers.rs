@@ -141,8 +141,8 @@ fn lag_problem(facts: &Facts, baker: PublicKeyHash, lag: Lag) -> Problem {
 
     if !lag.is_consensus_key {
         return problem.with_fix(
-            "That is a companion key, so you could lose DAL rewards. Check that baker's \
-                 DAL node, and run `quorate check` on its host.",
+            "That is a companion key, so you could lose DAL rewards. Check that this baker runs \
+             with `--dal-node` and has loaded the key, and run `quorate check` on its host.",
         );
     }
     problem.with_commands(

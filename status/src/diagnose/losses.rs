@@ -1,5 +1,6 @@
-//! Reports the losses that a key's own attestations don't reveal: lost blocks, and what the baker
-//! misses while another signer has its active key. It also reports when losses can't be counted.
+//! Reports the losses that a key's own attestations don't reveal: lost blocks, DAL slots, and what the
+//! baker misses while another signer has its active key. It also reports when losses can't be
+//! counted.
 //!
 //! **Invariant:** health describes the baker, not only the keys in this cluster.
 
@@ -22,6 +23,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     lost_blocks(facts, key)
         .into_iter()
         .chain(missed_by_other_signer(facts, key))
+        .chain(dal_stall(key))
         .chain(uncounted(key))
         .collect()
 }
@@ -91,6 +93,28 @@ fn missed_by_other_signer(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
          problem clears after three minutes without a miss.",
     );
     Some(problem.with_aspect("other_signer").with_key(key.hash))
+}
+
+fn dal_stall(key: &KeyFacts) -> Option<Problem> {
+    let baker = key
+        .delegate
+        .as_ref()
+        .filter(|_| key.is_dal_stalled)?
+        .address;
+
+    let diagnosis = format!(
+        "Your baker {baker} has stopped attesting DAL slots, which puts its DAL rewards at risk"
+    );
+    let fix = "Check that your DAL node is running and has peers, and that your baker is connected \
+               to it. A tz4 baker also needs its companion key. This problem clears within five \
+               minutes of the next attested slot. If you have turned the DAL off on purpose, it ends \
+               by itself after two whole cycles.";
+    let problem = Problem {
+        // A baker can choose to do without the DAL.
+        is_advisory: true,
+        ..Problem::new(Code::Missed, Severity::Soon, diagnosis)
+    };
+    Some(problem.with_aspect("dal").with_key(key.hash).with_fix(fix))
 }
 
 fn uncounted(key: &KeyFacts) -> Option<Problem> {

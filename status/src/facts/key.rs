@@ -60,6 +60,8 @@ pub struct KeyFacts {
     pub baker_misses: Option<BakerMisses>,
     /// The key's lost blocks, and how many seconds ago the last one was found.
     pub lost_blocks: Option<(LostBlocks, u64)>,
+    /// Whether the key's delegate has [stopped attesting DAL slots](crate::DalParticipation).
+    pub is_dal_stalled: bool,
     /// The number of pending denunciations of the key's delegate.
     pub denunciations: u32,
     /// Proof that another signer uses the key, and the proof's age in seconds.

@@ -69,6 +69,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         has_lost_miss_count: false,
         baker_misses: None,
         lost_blocks: None,
+        is_dal_stalled: false,
         delegate_keys_error: None,
         denunciations: 0,
         other_signer: None,

@@ -511,6 +511,9 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         key.first_level = Some(suspected.first_level);
         facts.nodes[1].facts.diagnostics.suspected_signers = [(key.hash, suspected)].into();
     }),
+    ("dead DAL node", |facts| {
+        the_key(facts).is_dal_stalled = true
+    }),
     ("not asked", |facts| {
         the_key(facts).last_signed = [].into();
         the_key(facts).last_miss_age_s = None;

@@ -368,3 +368,26 @@ async fn the_totals_of_a_cycle_include_its_last_minute_r56() {
             .await;
     }
 }
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_dead_dal_node_is_reported_until_a_slot_is_attested_again_r55() {
+    let mut bakery = Bakery::attesting(100).await;
+    // The DAL node doesn't come back from a power cut.
+    bakery.chain.facts().dal_slots = Some((50, 50));
+    bakery.restart_all().await;
+
+    for (attested, expected) in [(50, Some(Severity::Soon)), (51, None)] {
+        let bake = || async {
+            let level = bakery.chain.facts().level + 1;
+            bakery.bake(level, &[Kind::Attestation]).await;
+            bakery.chain.facts().dal_slots = Some((attested, level));
+            bakery.chain.wait_for_requests("denunciations", 1).await;
+
+            severity_of(&bakery.status(1, |_| true).await, Code::Missed) == expected
+        };
+        wait_for("the DAL's verdict", PATIENCE * 3, bake)
+            .await
+            .unwrap();
+    }
+}

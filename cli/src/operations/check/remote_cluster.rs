@@ -70,7 +70,7 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
         finding = finding.with_fix(
             "Fix any other problems listed here. If levels are still being missed, run \
              `quorate status` on a node for details, including any failed or refused requests. If \
-             there are none, read your baker's log and check its octez-node.",
+             there are none, read your baker's log and check its octez-node and DAL node.",
         );
     } else {
         finding.is_advisory = finding.problem.severity > Severity::Soon;

@@ -58,6 +58,10 @@ pub struct Facts {
     /// Further missed levels. As on a real chain, each is counted from the following block on,
     /// until the last block of the cycle resets the count.
     pub missed_at: Vec<u32>,
+    /// The delegate's attested and attestable DAL slots. If unset, that RPC fails.
+    pub dal_slots: Option<(u32, u32)>,
+    /// The blocks below this level have been pruned.
+    pub oldest_block: u32,
     /// User-activated upgrades: the outgoing protocol's last level, and its replacement.
     pub upgrades: Vec<(u32, &'static str)>,
     /// Whether the delegate is deactivated.
@@ -98,6 +102,8 @@ impl Facts {
             baker: None,
             missed: 0,
             missed_at: Vec::new(),
+            dal_slots: None,
+            oldest_block: 0,
             upgrades: Vec::new(),
             is_deactivated: false,
             keys: None,
@@ -180,6 +186,12 @@ impl Facts {
             ["chains", "main", rest @ ..] => ("", rest),
             _ => return (404, String::new()),
         };
+        if block
+            .parse()
+            .is_ok_and(|level: u32| level < self.oldest_block)
+        {
+            return (404, String::new());
+        }
 
         let is_delegate = |key: &str| self.baker.is_some_and(|(own, _)| own.to_string() == key);
         let value = match (self.fault, parts) {
@@ -212,6 +224,14 @@ impl Facts {
                 .collect(),
             (_, ["context", "delegates", key, "participation"]) if is_delegate(key) => {
                 self.participation(block)
+            }
+            (_, ["context", "delegates", _, "dal_participation"])
+                if let Some((attested, attestable)) = self.dal_slots =>
+            {
+                json!({
+                    "delegate_attested_dal_slots": attested,
+                    "delegate_attestable_dal_slots": attestable,
+                })
             }
             (_, ["context", "delegates", key, "denunciations"]) if is_delegate(key) => {
                 vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()

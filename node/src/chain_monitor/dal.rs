@@ -1,0 +1,49 @@
+//! Reads the [DAL participation](DalParticipation) of an active key's delegate.
+
+use status::DalParticipation;
+use tezos::PublicKeyHash;
+
+use super::activity::KeyActivity;
+use crate::hello::tally::Tally;
+use crate::octez_node::OctezNode;
+use crate::octez_node::delegate::CyclePosition;
+
+/// Adds one reading to the tally. A failed RPC adds nothing, so it can't look like a stall.
+pub(super) async fn refresh(
+    node: &OctezNode,
+    head: CyclePosition,
+    tally: &mut Tally,
+    key: &KeyActivity,
+) {
+    let Some(baker) = key.active_delegate(tally) else {
+        tally.dal = None;
+        return;
+    };
+    let Ok(slots) = node.dal_slots(baker, head.level, head.cycle).await else {
+        return;
+    };
+
+    let mut participation = match tally.dal {
+        Some((known, _)) => known,
+        None => previous_cycle(node, head, baker).await,
+    };
+    participation.record(slots, key.last_attestation);
+    tally.dal = Some((participation, tally.head_at_s));
+}
+
+/// After an outage or a key rotation, only the previous cycle may show that the baker uses the DAL.
+async fn previous_cycle(
+    node: &OctezNode,
+    head: CyclePosition,
+    baker: PublicKeyHash,
+) -> DalParticipation {
+    let mut participation = DalParticipation::default();
+    if let Some(block) = head.previous_totals_block()
+        && let Ok(slots) = node
+            .dal_slots(baker, block, head.cycle.saturating_sub(1))
+            .await
+    {
+        participation.record(slots, None);
+    }
+    participation
+}
