@@ -4,6 +4,7 @@ pub(crate) mod bakery;
 mod headline;
 mod look_back;
 mod losses;
+mod restarts;
 mod runs;
 mod situations;
 mod today;

@@ -5,6 +5,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use rules::change::RECENT_LEVELS;
 use status::{Delegate, DelegateKey};
 use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
@@ -13,8 +14,8 @@ use tokio::sync::{Mutex, OnceCell};
 use super::activity::KeyActivity;
 use super::dal;
 use crate::hello::tally::{LevelCounter, Tally};
-use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::{Attesters, CyclePosition};
+use crate::octez_node::{OctezError, OctezNode};
 
 /// How long to wait before retrying an RPC that is expensive or usually blocked.
 const RETRY_MINUTES: u32 = 60;
@@ -60,13 +61,13 @@ pub(super) struct Poll<'a> {
 }
 
 /// The responses that don't depend on a key. Each is fetched once per poll, when a key first needs
-/// it, and is `None` if that failed.
+/// it, even if that fails.
 #[derive(Default)]
 pub(super) struct SharedResponses {
     protocols: OnceCell<ScheduledProtocols>,
     cycle_length: OnceCell<Option<u32>>,
     configured_keys: OnceCell<Option<Vec<DelegateKey>>>,
-    attesters: Mutex<BTreeMap<Level, Option<Attesters>>>,
+    attesters: Mutex<BTreeMap<Level, Result<Option<Attesters>, OctezError>>>,
 }
 
 struct ScheduledProtocols {
@@ -230,25 +231,60 @@ impl Poll<'_> {
         if self.node.missed_levels(key.hash).await.is_ok() {
             return Some(key.hash);
         }
-        if cache.minutes_to_delegate_search > 0 {
-            return None;
-        }
+        self.search_attestations(tally, key, cache).await
+    }
 
-        // An attestation is included in the following block, whose metadata names the delegate.
-        let block = key
+    /// Looks for the delegate in the metadata of the key's last attestations.
+    async fn search_attestations(
+        &self,
+        tally: &mut Tally,
+        key: &KeyActivity,
+        cache: &mut CycleCache,
+    ) -> Option<PublicKeyHash> {
+        // An attestation is included in the following block.
+        let last = key
             .attestations
             .levels()
-            .iter()
-            .filter_map(|level| level.next())
-            .filter(|block| *block <= self.position.level)
+            .into_iter()
+            .chain(key.last_attestation)
+            .filter(|level| *level < self.position.level)
             .max()?;
+        let has_resumed = tally
+            .pruned_attestation
+            .take_if(|pruned| *pruned != last)
+            .is_some();
+        if cache.minutes_to_delegate_search > 0 && !has_resumed {
+            return None;
+        }
         cache.minutes_to_delegate_search = RETRY_MINUTES;
 
+        // The very last attestation may not have reached its block.
         let mut blocks = self.shared.attesters.lock().await;
-        if let Entry::Vacant(entry) = blocks.entry(block) {
-            entry.insert(self.node.attesters(block).await.ok());
+        for back in 0..RECENT_LEVELS {
+            let level = Level::new(last.get().checked_sub(back)?)?;
+            if let Entry::Vacant(entry) = blocks.entry(level) {
+                entry.insert(self.node.attesters(level.next()?).await);
+            }
+
+            match blocks.get(&level)? {
+                Ok(Some(attesters)) => {
+                    if let Some(delegate) = attesters.delegate_of(key.hash) {
+                        return Some(delegate);
+                    }
+                }
+                Ok(None) => {
+                    tally.pruned_attestation = (level == last).then_some(last);
+                    return None;
+                }
+                Err(error) => {
+                    if error.may_be_transient() {
+                        cache.minutes_to_delegate_search = 0;
+                    }
+                    return None;
+                }
+            }
         }
-        blocks.get(&block)?.as_ref()?.delegate_of(key.hash)
+        None
     }
 
     /// Without the rights, we can't tell how many blocks were due, and `blocks_missed` is `None`.

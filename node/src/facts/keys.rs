@@ -106,6 +106,8 @@ impl Sources<'_> {
             delegate: tally.and_then(|tally| self.delegate(tally)),
             delegate_keys_error: tally.and_then(|tally| tally.delegate_keys_error.clone()),
             unlisted_by: tally.and_then(unlisted_by),
+            is_presumed_retired: tally
+                .is_some_and(|tally| self.is_presumed_retired(hash, key, tally)),
             cycle: tally.and_then(|tally| match tally.period {
                 TallyPeriod::Cycle(cycle) => Some(cycle),
                 TallyPeriod::Date(_) => None,
@@ -155,6 +157,24 @@ impl Sources<'_> {
 
         let missed = self.current_misses(tally)?;
         Some(self.age_s(missed.at_s))
+    }
+
+    fn is_presumed_retired(&self, hash: PublicKeyHash, key: &EnrolledKey, tally: &Tally) -> bool {
+        let watermark = key.watermark(tally.chain, Kind::Attestation);
+        let is_pruned = watermark.is_some_and(|last| Some(last.level) == tally.pruned_attestation);
+        if !is_pruned || tally.registration.is_some() {
+            return false;
+        }
+
+        // If `node.toml` names no baker, the other keys' delegates are all that we can compare with.
+        let mut delegates = self
+            .records
+            .tallies
+            .values()
+            .filter_map(|other| other.registration.as_ref())
+            .peekable();
+        let has_compared = tally.unlisted_by.is_some() || delegates.peek().is_some();
+        has_compared && !delegates.any(|delegate| delegate.signs_with(hash))
     }
 
     fn delegate(&self, tally: &Tally) -> Option<Delegate> {

@@ -92,9 +92,12 @@ pub(crate) struct Tally {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delegate_keys_error: Option<String>,
     /// The delegate's DAL participation, and when it was last read. Versions up to 0.10.0 neither
-    /// send nor keep this.
+    /// send nor keep this field or the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) dal: Option<(DalParticipation, u64)>,
+    /// The key's last attestation, if octez-node no longer has the block that names its delegate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pruned_attestation: Option<Level>,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -193,6 +196,7 @@ impl Tally {
             lost_blocks: None,
             delegate_keys_error: None,
             dal: None,
+            pruned_attestation: None,
         }
     }
 

@@ -133,6 +133,10 @@ fn attesting_keys(operations: &[Value]) -> Option<BTreeSet<PublicKeyHash>> {
     )
 }
 
+pub(super) fn lacks_metadata(operations: &[Value]) -> bool {
+    attesting_keys(operations).is_none()
+}
+
 fn collect_signers<'a>(value: &'a Value, signers: &mut Vec<&'a str>) {
     signers.extend(signer_fields(value).filter_map(Value::as_str));
     for child in children(value) {

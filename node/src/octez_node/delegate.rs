@@ -10,7 +10,7 @@ use serde_json::Value;
 use status::DalSlots;
 use tezos::{Level, PublicKeyHash};
 
-use super::attestations::signed_by;
+use super::attestations::{lacks_metadata, signed_by};
 use super::{HEAD, OctezError, OctezNode};
 
 /// The head, and its place in the cycle.
@@ -146,10 +146,16 @@ impl OctezNode {
         Ok(self.get::<Metadata>(&path).await?.baker_consensus_key == key.to_string())
     }
 
-    pub(crate) async fn attesters(&self, block: Level) -> Result<Attesters, OctezError> {
+    /// Returns `None` if octez-node has pruned the block or its metadata.
+    pub(crate) async fn attesters(&self, block: Level) -> Result<Option<Attesters>, OctezError> {
         // Validation pass 0 contains a block's consensus operations.
         let path = format!("/chains/main/blocks/{block}/operations/0");
-        self.get(&path).await.map(Attesters)
+        match self.get::<Vec<Value>>(&path).await {
+            Ok(operations) if lacks_metadata(&operations) => Ok(None),
+            Ok(operations) => Ok(Some(Attesters(operations.into()))),
+            Err(error) if error.status == Some(404) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -124,7 +124,8 @@ impl OctezNode {
         level: Level,
     ) -> Result<bool, OctezError> {
         let block = level.next().unwrap_or(Level::MAX);
-        let Some(baker) = self.attesters(block).await?.delegate_of(attester) else {
+        let attesters = self.attesters(block).await?;
+        let Some(baker) = attesters.and_then(|attesters| attesters.delegate_of(attester)) else {
             return Ok(false);
         };
 

@@ -71,6 +71,8 @@ pub struct KeyFacts {
     pub delegate_keys_error: Option<String>,
     /// The configured baker, if the chain doesn't list this key for it.
     pub unlisted_by: Option<Delegate>,
+    /// Whether the key last attested too long ago to find its delegate, and no known one uses it.
+    pub is_presumed_retired: bool,
     /// The chain's current cycle.
     pub cycle: Option<u32>,
     /// Whether a baker host has reported that its baker can use this key.
@@ -131,6 +133,7 @@ impl KeyFacts {
             && self.policy.role != KeyRole::Companion
             && !self.policy.kinds.is_empty()
             && is_active
+            && !self.is_presumed_retired
     }
 
     /// Returns the cycle in which a pending key becomes active.

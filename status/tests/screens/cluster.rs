@@ -83,6 +83,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
             is_deactivated: false,
         }),
         unlisted_by: None,
+        is_presumed_retired: false,
         cycle: Some(1375),
         is_baker_ready: true,
         activation_level: None,

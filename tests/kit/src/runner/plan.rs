@@ -45,6 +45,7 @@ const LONG: &[&str] = &[
     "e2e::keys::hsm::outages::every_key",
     "e2e::cluster::replace_nodes::a_replacement_survives",
     "e2e::cluster::setup::no_quorum::",
+    "e2e::status::chain_monitor::restarts::",
     "e2e::status::chain_monitor::runs::",
     "softhsm::pin::a_pin_",
     "store::wal_matrix::",
