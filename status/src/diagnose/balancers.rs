@@ -54,8 +54,25 @@ pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
     problems
 }
 
-/// Returns each host that regularly sends health checks, with the nodes that receive them.
+/// Returns each source of regular health checks, with the nodes that its load balancer knows.
+///
+/// An address isn't an identity: if a router translates it, different nodes see one load balancer as
+/// different sources. Those never check the same node, whereas two real load balancers overlap. Each
+/// source is therefore credited with the nodes of any other that checks none of its own.
 pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<NodeId>> {
+    let sources = checked_nodes_by_source(nodes);
+    let credited = |own: &BTreeSet<NodeId>| {
+        let disjoint = sources.values().filter(|other| other.is_disjoint(own));
+        disjoint.flatten().chain(own).copied().collect()
+    };
+
+    sources
+        .iter()
+        .map(|(source, own)| (*source, credited(own)))
+        .collect()
+}
+
+fn checked_nodes_by_source(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<NodeId>> {
     let checked_by = |host: &IpAddr| {
         nodes
             .iter()

@@ -1,7 +1,7 @@
 //! Checks that a membership change won't cost the cluster its quorum or cut off a baker.
 //!
 //! `status.load_balancers` maps each host that sends health checks to the running nodes that it
-//! checks.
+//! knows.
 
 use std::collections::BTreeSet;
 
@@ -61,14 +61,10 @@ pub(crate) fn confirm_stranding(
         return Ok(());
     }
 
-    // Load balancers are recognized by their health checks, so a per-node probe looks like one that
-    // knows a single node. If every node has such a checker, we take them all for probes, because
-    // every removal would otherwise seem to strand a baker.
     let stranded: Vec<_> = status
         .load_balancers
         .iter()
         .filter(|(_, known)| known.is_subset(leave))
-        .filter(|(_, known)| known.len() > 1 || !has_local_probes(status))
         .map(|(host, _)| host)
         .collect();
     if !stranded.is_empty() {
@@ -93,23 +89,4 @@ pub(crate) fn confirm_stranding(
         );
     }
     Ok(())
-}
-
-/// Returns whether each running node has a health checker of its own, such as a kubelet.
-fn has_local_probes(status: &Status) -> bool {
-    let running: Vec<_> = status
-        .nodes
-        .iter()
-        .filter(|node| is_reachable(status, node))
-        .collect();
-    if running.len() < 2 {
-        return false;
-    }
-
-    running.iter().all(|node| {
-        status
-            .load_balancers
-            .values()
-            .any(|known| known.len() == 1 && known.contains(&node.id))
-    })
 }
