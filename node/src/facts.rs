@@ -281,7 +281,7 @@ impl Observer {
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
             unreachable_reason: match call_error.map(CallError::kind) {
                 Some(FailureKind::WrongListener(reason)) => Some(reason),
-                Some(FailureKind::Refused | FailureKind::Other) | None => None,
+                Some(FailureKind::Other) | None => None,
             },
             // Why the peer doesn't trust us, or else why our last request to it failed.
             error: facts
@@ -339,9 +339,6 @@ impl Observer {
             distrust_reason: peer
                 .and_then(PeerState::distrusts_us_because)
                 .map(str::to_owned),
-            refuses_connections: peer
-                .and_then(|peer| peer.call_error.as_ref())
-                .is_some_and(|error| error.kind() == FailureKind::Refused),
             stuck: view.stuck.get(&id).copied(),
             unreachable: view
                 .members

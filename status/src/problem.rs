@@ -126,7 +126,7 @@ impl Problem {
         self.severity <= Severity::Now
     }
 
-    pub(crate) fn is_warning_or_worse(&self) -> bool {
+    pub fn is_warning_or_worse(&self) -> bool {
         self.severity <= Severity::Later
     }
 

@@ -325,7 +325,15 @@ async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
     );
 
     assert!(shell(&curl).contains("signature"));
-    assert!(shell(&format!("{drill} --yes")).contains("has passed"));
+
+    // The demo's status has notes, which a drill in a terminal leaves out.
+    let drill = shell_quote(format!("stty cols 1000; {drill} --yes"));
+    let result = shell(&format!("script -qefc {drill} /dev/null"));
+    assert!(result.contains("has passed"), "{result}");
+    assert!(
+        shell(&status).contains("cannot vote") && !result.contains("cannot vote"),
+        "{result}"
+    );
     wait_until_healthy(&status).await;
 }
 

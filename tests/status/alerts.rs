@@ -222,3 +222,34 @@ async fn alertmanager_delivers_an_alert_to_telegram() {
         .collect();
     assert_eq!(suppressed, [&general[0]["labels"]]);
 }
+
+/// By default, Grafana shows the last value in the time range, in green below 80 and red from there.
+#[test]
+fn the_dashboards_top_row_shows_the_present_in_the_right_colors() {
+    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap();
+    let panel = |title: &str| panels.iter().find(|panel| panel["title"] == title).unwrap();
+
+    for stat in panels.iter().filter(|panel| panel["type"] == "stat") {
+        assert_eq!(stat["targets"][0]["instant"], true, "{stat}");
+    }
+    assert_eq!(panel("Leader")["options"]["textMode"], "name");
+
+    // A panel without data has the color of its base step, which has no value.
+    for (title, value, color) in [
+        ("Fault tolerance", None, "red"),
+        ("Fault tolerance", Some(-1), "red"),
+        ("Fault tolerance", Some(0), "orange"),
+        ("Fault tolerance", Some(1), "green"),
+        ("Leader", None, "red"),
+        ("Backup age", None, "red"),
+        ("Backup age", Some(86_400), "green"),
+        ("Backup age", Some(3 * 86_400), "red"),
+        ("Usable keys", Some(100), "text"),
+    ] {
+        let steps = &panel(title)["fieldConfig"]["defaults"]["thresholds"]["steps"];
+        let mut steps = steps.as_array().unwrap().iter();
+        let step = steps.rfind(|step| step["value"].as_i64() <= value).unwrap();
+        assert_eq!(step["color"], color, "{title} at {value:?}");
+    }
+}

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use node::exit::ExitError;
-use status::{Code, NodeReport, Severity, Status, numbered_list};
+use status::{Code, NodeReport, Problem, Severity, Status, numbered_list};
 use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +22,7 @@ use self::tally::{DURATION_MAX, Tally};
 use super::next_steps::fault_tolerance;
 use crate::Result;
 use crate::local::machine::Machine;
-use crate::ui::{Progress, Prompt, Style, Text, output};
+use crate::ui::{Progress, Prompt, Style, Text, output, screen};
 
 /// How long the resumed node can take to catch up.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,7 +85,12 @@ pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
 
     output::print(&Text::new(Style::Success, format!("{name} has passed.")));
     output::print(&fault_tolerance(&after));
-    let problems = after.problems();
+
+    let mut problems = after.problems();
+    // A reader would take the notes for the drill's own findings.
+    if !screen::new().is_piped() {
+        problems.retain(Problem::is_warning_or_worse);
+    }
     if !problems.is_empty() {
         output::paragraph(&format!("\n{}", numbered_list(&problems).trim_end()));
     }

@@ -20,8 +20,6 @@ pub struct Failure {
 /// The causes that have their own advice.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FailureKind {
-    /// The host is up, but nothing is listening.
-    Refused,
     /// Something is listening, but not the member that we expect.
     WrongListener(UnreachableReason),
     Other,
@@ -54,12 +52,6 @@ pub(super) fn describe(error: &io::Error) -> Failure {
     }
     if has_wrong_key(error) {
         return Failure::wrong_listener(UnreachableReason::OtherNode, error);
-    }
-    if error.kind() == io::ErrorKind::ConnectionRefused {
-        return Failure {
-            text: error.to_string(),
-            kind: FailureKind::Refused,
-        };
     }
     Failure::other(error)
 }

@@ -381,11 +381,6 @@ fn no_response_fix(node: &NodeReport) -> String {
         fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
     }
     fix.push_str("Start its machine, and run `quorate check` there. ");
-    // Version 0.7.0 can't start from a newer log format or after a newer version has crashed. It
-    // exits before it can report its version, and its own `check` wrongly advises replacing it.
-    if node.facts.refuses_connections {
-        fix.push_str("If you downgraded it, reinstall the newer version instead of replacing it. ");
-    }
     fix.push_str("If it is permanently lost, replace it by running this on a healthy node");
     fix
 }

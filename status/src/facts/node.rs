@@ -128,8 +128,6 @@ pub struct NodeFacts {
     pub diagnostics: NodeDiagnostics,
     /// Why the node doesn't trust the observer.
     pub distrust_reason: Option<String>,
-    /// Whether the node's machine is up, but its process isn't running.
-    pub refuses_connections: bool,
     pub stuck: Option<StuckReason>,
     /// The peers that the node can't reach.
     pub unreachable: BTreeSet<NodeId>,

@@ -28,9 +28,17 @@ impl Overview {
         // Only a terminal is short of room, and scripts may depend on any line.
         let is_brief = !verbose && !out.is_piped();
 
-        verdict(out, self);
+        // The problems are sorted, so the notes come last. In a terminal, they would bury the nodes.
+        let (problems, notes): (Vec<_>, Vec<_>) = self
+            .problems
+            .iter()
+            .map(without_line_breaks)
+            .partition(|problem| problem.is_warning_or_worse() || out.is_piped());
+
+        verdict(out, self, &problems);
         nodes(out, &self.nodes);
         keys(out, self, is_brief);
+        out.problems_after(problems.len(), &notes);
         rejected_requests(out, &self.unsigned, is_brief);
         if verbose && let Some(details) = &self.internals {
             internals(out, details);
@@ -73,7 +81,7 @@ fn table(out: &mut Screen, header: &[&str], rows: &[Vec<Cell>]) {
     }
 }
 
-fn verdict(out: &mut Screen, overview: &Overview) {
+fn verdict(out: &mut Screen, overview: &Overview, problems: &[Problem]) {
     let Headline {
         outlook,
         title,
@@ -81,7 +89,6 @@ fn verdict(out: &mut Screen, overview: &Overview) {
         ..
     } = &overview.headline;
     let headline = Headline::new(*outlook, &single_line(title), &single_line(reason));
-    let problems: Vec<_> = overview.problems.iter().map(without_line_breaks).collect();
 
     out.headline(&headline, problems.first());
     if let Some(tolerance) = &overview.fault_tolerance {
@@ -91,7 +98,7 @@ fn verdict(out: &mut Screen, overview: &Overview) {
         };
         paragraph(out, INDENT, &tolerance.text, style);
     }
-    out.problems(&problems);
+    out.problems(problems);
 }
 
 fn without_line_breaks(problem: &Problem) -> Problem {

@@ -90,7 +90,16 @@ impl Screen {
     }
 
     pub fn problems<'a>(&mut self, problems: impl IntoIterator<Item = &'a Problem>) {
-        for (number, problem) in (1_usize..).zip(problems) {
+        self.problems_after(0, problems);
+    }
+
+    /// Continues a numbered list that already has `listed` problems.
+    pub(super) fn problems_after<'a>(
+        &mut self,
+        listed: usize,
+        problems: impl IntoIterator<Item = &'a Problem>,
+    ) {
+        for (number, problem) in (listed.saturating_add(1)..).zip(problems) {
             let (outlook, label) = severity(problem);
             let style = outlook.map_or(Style::Plain, Style::from);
 

@@ -270,3 +270,20 @@ fn keys_that_have_never_signed_get_no_strip() {
     let text = plain_text(&Status::new(facts("new keys registered")), 80, false);
     assert_eq!(text.matches("levels up to").count(), 1, "{text}");
 }
+
+#[test]
+fn notes_follow_the_nodes_in_a_terminal_but_not_in_a_pipe() {
+    let mut overview = Overview::new(&Status::new(facts("dead node")));
+    overview.add_problem(Problem::new(Code::NoBackup, Severity::Little, "A note"));
+
+    for (width, order) in [
+        (Some(80), ["is unreachable", "NODE", "2. [note]"]),
+        (None, ["is unreachable", "2. [note]", "NODE"]),
+    ] {
+        let text = render(&overview, width, false).to_string();
+        assert!(
+            order.map(|part| text.find(part).unwrap()).is_sorted(),
+            "{text}"
+        );
+    }
+}

@@ -27,7 +27,7 @@ fn setup_until_invitation(site: &Site) -> Terminal {
         Directory for the copy: «/dev/shm/new-keys» ... is in memory. ...
         Directory for the copy: «$DIR/usb» warning: ... afterward.";
     let save = "
-        This enrolls ... (yes/no): «yes»
+        This enrolls ... consensus key *
         Choose a password for the new keys: «correct horse battery»
         Repeat the password: «correct horse» The passwords differ. Try again.
         Choose a password for the new keys: «correct horse battery»

@@ -32,6 +32,8 @@ use crate::ui::{Prompt, output, prompt};
 pub(crate) struct Rotate {
     pub(crate) wallet: PathBuf,
     pub(crate) generate: bool,
+    /// Whether to ask the operator before enrolling the keys.
+    pub(crate) needs_confirmation: bool,
     pub(crate) baker: Option<PublicKeyHash>,
     pub(crate) octez_node: Option<String>,
     pub(crate) password_file: Option<PathBuf>,
@@ -159,10 +161,14 @@ impl Rotate {
         let names = keys
             .iter()
             .map(|new| format!("the {} key {}", new.name, new.key.hash));
-        let question = format!(
-            "\nThis enrolls {}.\nCan you confirm that no other signer or baker has a copy?",
-            join_with_and(names)
-        );
+        let summary = format!("\nThis enrolls {}.", join_with_and(names));
+        if !self.needs_confirmation {
+            output::paragraph(&summary);
+            return Ok(());
+        }
+
+        let question =
+            format!("{summary}\nCan you confirm that no other signer or baker has a copy?");
         self.prompt.require(&question, "nothing was changed.")
     }
 
