@@ -119,8 +119,8 @@ groups:
 
       - alert: QuorateBakerStopped
         # Fires when fewer keys are signing than in the previous hour, judging by their attestation
-        # watermarks. The baseline only includes keys that signed nearly every minute, because five
-        # minutes without rights is normal for a smaller baker.
+        # watermarks. The baseline only includes keys that signed nearly every minute. Even such a key
+        # can go five minutes without rights, so the status must also report it as silent.
         expr: |
           (
             sum by (job) (changes(max by (job, key) (quorate_watermark_level{kind="attestation"})[3m:15s]) > bool 0)
@@ -130,7 +130,7 @@ groups:
             sum by (job) (changes(max by (job, key) (quorate_watermark_level{kind="attestation"})[3m:15s])) == 0
               and on (job) ALERTS{alertname="QuorateBakerStopped"}
           )
-          and max by (job) (quorate_keys_enabled) > 0
+          and max by (job) (quorate_problem{code="baker_silent"}) == 1
           unless sum by (job) (increase(quorate_refusals_total{reason="below_first_level"}[3m])) > 0
           unless on (job) ALERTS{alertname=~"QuorateNoLeader|QuorateOtherSigner|QuorateSignsNothing|QuorateUnknownMessage"}
         for: 2m
@@ -143,7 +143,8 @@ groups:
 
       - alert: QuorateMissesAttestations
         # Requires `octez_node` in node.toml. The delay lets more specific alerts fire first, and
-        # they suppress this one for an hour.
+        # they suppress this one for an hour. It is only a ticket, because a short reboot reaches
+        # its threshold. A costly rate of misses pages through QuorateUrgentProblem.
         expr: |
           sum by (job, key) (increase(quorate_missed_attestations_total[1h])) > 30
             and sum by (job, key) (increase(quorate_missed_attestations_total[5m])) > 0
@@ -152,7 +153,7 @@ groups:
             alertstate="firing"
           }[1h])
         for: 3m
-        labels: { severity: page }
+        labels: { severity: ticket }
         annotations:
           summary: The chain reports missed attestations for {{ $labels.key }}
           description: >-

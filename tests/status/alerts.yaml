@@ -258,5 +258,5 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 35m
         exp_samples:
-          - { labels: 'ALERTS{alertname="QuorateMissesAttestations",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateMissesAttestations",alertstate="firing",job="quorate",key="tz1a",severity="ticket"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateWitnessBlind",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }

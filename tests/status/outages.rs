@@ -7,6 +7,7 @@
     reason = "tests report failures by panicking"
 )]
 
+mod chain;
 mod recorder;
 mod recording;
 
@@ -30,7 +31,7 @@ const START: usize = 6;
 const REPAIR: usize = START + 9;
 const END: usize = REPAIR + 5;
 
-/// The last scrape if nothing happens: a quarter of an hour.
+/// The last scrape if nothing needs a repair: a quarter of an hour.
 const BASELINE_END: usize = 60;
 
 /// A scrape at which a new key still waits for its first level.
@@ -59,6 +60,15 @@ enum Outage {
     NewProtocol,
     SecondBaker,
     SmallFaults,
+    ShortReboot,
+    RareRights,
+}
+
+impl Outage {
+    /// Returns whether the outage ends by itself, so that the replay must not prolong it.
+    const fn is_brief(self) -> bool {
+        matches!(self, Self::ShortReboot | Self::RareRights)
+    }
 }
 
 /// An outage and the alerts that it must trigger.
@@ -72,7 +82,7 @@ struct Case {
     tickets: &'static [&'static str],
 }
 
-const OUTAGES: [Case; 16] = [
+const OUTAGES: [Case; 18] = [
     Case {
         outage: Outage::None,
         description: "nothing happens",
@@ -174,6 +184,18 @@ const OUTAGES: [Case; 16] = [
             "QuoratePowerUnknown",
         ],
     },
+    Case {
+        outage: Outage::ShortReboot,
+        description: "the baker host reboots for 3.5 minutes, and an attestation is lost now and then",
+        page: None,
+        tickets: &["QuorateMissesAttestations"],
+    },
+    Case {
+        outage: Outage::RareRights,
+        description: "a baker with rights at one level in six has none for six minutes",
+        page: None,
+        tickets: &[],
+    },
 ];
 
 const ONE_LEFT: &[&str] = &["QuorateNodeDown", "QuorateNodeNotReady"];
@@ -238,7 +260,9 @@ fn promtool_test(every: usize) -> String {
     for Case { outage, .. } in OUTAGES {
         let mut recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
         let waits = matches!(outage, Outage::KeyEnrolled | Outage::KeyChanged);
-        recording.stretch(if waits { KEY_PENDING } else { REPAIR }, STRETCH_MINUTES);
+        if !outage.is_brief() {
+            recording.stretch(if waits { KEY_PENDING } else { REPAIR }, STRETCH_MINUTES);
+        }
         recording.stretch(START, STRETCH_MINUTES);
         text += &recording.input(&job(outage), every);
     }
@@ -342,8 +366,12 @@ fn check_alerts(case: &Case, found: &BTreeMap<String, Firing>) -> Option<i64> {
     let mut pages = found
         .iter()
         .filter(|(labels, _)| labels.contains("\"page\""));
+    assert_eq!(
+        pages.clone().count(),
+        page.iter().count(),
+        "{outage:?}: {found:#?}"
+    );
     let (_, firing) = pages.next()?;
-    assert!(pages.next().is_none(), "{outage:?}: {found:#?}");
 
     // These alerts look back several minutes, so they outlast the repair.
     let resolves_late = matches!(page, Some("QuorateConflict" | "QuorateUnknownMessage"));

@@ -296,7 +296,7 @@ impl<'a> Counter<'a> {
     fn report(&mut self, tally: &Tally, key: &KeyActivity, misses: &Misses) {
         self.log.attestations(tally, key, misses);
 
-        // This metric can page, even for the restart that every migration needs. Another signer's
+        // This metric can alert, even for the restart that every migration needs. Another signer's
         // misses therefore alert only through the status.
         if key.active_delegate(tally).is_some() {
             let metric = &self.chain_monitor.shared.missed_attestations;

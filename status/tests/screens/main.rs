@@ -9,6 +9,7 @@
 
 mod advice;
 mod alerts;
+mod balancers;
 mod cluster;
 mod headlines;
 mod problem_log;
@@ -51,7 +52,9 @@ fn snapshot(name: &str) -> String {
         | "three blocks lost"
         | "silent levels" => format!("{text}\n"),
         _ => {
-            let (top, _) = text.split_once("\nNODE ").unwrap_or((&text, ""));
+            let (top, rest) = text.split_once("\nNODE ").unwrap_or((&text, ""));
+            let notes = rest.split("\n\n").filter(|part| part.contains(". [note] "));
+            let top = notes.fold(top.to_owned(), |top, note| format!("{top}\n{note}\n"));
             if name.starts_with("two bakers") {
                 format!("{top}{}\n\n", status.keys[0].text)
             } else {
@@ -164,7 +167,6 @@ fn every_paging_alert_also_suspends_monitoring_pings() {
         ("QuorateDenounced", "denounced"),
         ("QuorateSignsNothing", "attestations refused"),
         ("QuorateBakerStopped", "baker off"),
-        ("QuorateMissesAttestations", "missed while signing"),
         ("QuorateConflict", "second baker"),
         ("QuorateOldNodes", "old node"),
         ("QuorateCertificateEnds", "certificate ends today"),

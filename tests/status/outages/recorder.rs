@@ -16,14 +16,16 @@ use node::http_client;
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tempfile::TempDir;
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::chain::Chain;
 use super::recording::{Recording, STEP_SECONDS};
-use super::{BASELINE_END, END, OUTAGES, Outage, REPAIR, START, metrics_in_rules, path};
+use super::{BASELINE_END, END, OUTAGES, Outage, REPAIR, RULES, START, metrics_in_rules, path};
 use crate::support::new_node::NewNode;
 use crate::support::world::{CHAIN, PATIENCE, attestation, directory, level_round, plan};
 
@@ -44,6 +46,7 @@ const CONCURRENT_CLUSTERS: usize = 5;
 struct Site {
     started: Instant,
     cluster: Cluster,
+    chain: Option<Chain>,
     /// The name and URL of each target of Prometheus.
     targets: watch::Sender<Vec<(String, String)>>,
     baker: watch::Sender<Option<Baker>>,
@@ -76,7 +79,7 @@ pub(super) async fn record(names: &str) {
         let start = &start;
         async move {
             let guard = start.lock().await;
-            let site = Site::start().await;
+            let site = Site::start(Chain::start(outage)).await;
             drop(guard);
 
             let recording = site.record(outage).await;
@@ -91,11 +94,15 @@ pub(super) async fn record(names: &str) {
 }
 
 impl Site {
-    async fn start() -> Self {
+    async fn start(chain: Option<Chain>) -> Self {
+        let settings = match &chain {
+            Some(chain) => format!("{SETTINGS}\noctez_node = '{}'", chain.node.head()).leak(),
+            None => SETTINGS,
+        };
         let dir = directory();
         let plan = Plan {
             dir: dir.path().canonicalize().unwrap(),
-            settings: SETTINGS,
+            settings,
             ..plan(&[Curve::Ed25519])
         };
         let mut cluster = Cluster::create(&plan).await.unwrap();
@@ -103,6 +110,14 @@ impl Site {
             fs::write(node.dir.join("power"), "mains").unwrap();
         }
         cluster.start().await.unwrap();
+        if let Some(chain) = &chain {
+            let key = cluster.keys()[0].hash();
+            chain.node.facts().baker = Some((key, key));
+            let is_found = || async { chain.node.requests("deactivated") > 0 };
+            wait_for("the delegate", PATIENCE * 3, is_found)
+                .await
+                .unwrap();
+        }
 
         let nodes = cluster.nodes().iter();
         let targets = nodes.map(|node| (format!("n{}", node.id()), node.ops_url()));
@@ -116,6 +131,7 @@ impl Site {
             recording: Arc::default(),
             tasks: JoinSet::new(),
             cluster,
+            chain,
             dir,
         };
 
@@ -137,7 +153,9 @@ impl Site {
         self.tasks.spawn(scrape(self.started, targets, recording));
         let bakers = [&self.baker, &self.second_baker].map(watch::Sender::subscribe);
         for (variant, baker) in (0..).zip(bakers) {
-            self.tasks.spawn(bake(self.started, baker, variant));
+            // The first baker drives the chain.
+            self.tasks
+                .spawn(bake(self.started, baker, variant, self.chain.take()));
         }
 
         self.sleep_until_before(START).await;
@@ -161,7 +179,9 @@ impl Site {
             Outage::KeyEnrolled
             | Outage::KeyChanged
             | Outage::NodeReplaced
-            | Outage::SmallFaults => {}
+            | Outage::SmallFaults
+            | Outage::ShortReboot
+            | Outage::RareRights => {}
             _ => {
                 for id in killed {
                     self.cluster.node(id).unwrap().start().unwrap();
@@ -171,7 +191,7 @@ impl Site {
             }
         }
 
-        let last_scrape = if outage == Outage::None {
+        let last_scrape = if outage == Outage::None || outage.is_brief() {
             BASELINE_END
         } else {
             END
@@ -366,18 +386,34 @@ fn level(started: Instant) -> u32 {
 
 /// Requests one attestation per level, timed to avoid the scrapes. Bakers with different values of
 /// `variant` conflict.
-async fn bake(started: Instant, baker: watch::Receiver<Option<Baker>>, variant: u64) {
+async fn bake(
+    started: Instant,
+    baker: watch::Receiver<Option<Baker>>,
+    variant: u64,
+    chain: Option<Chain>,
+) {
     let mut requests = JoinSet::new();
     for number in 0.. {
         let level_time = STEP / LEVELS_PER_SCRAPE;
         sleep_until(started + level_time * number + level_time / 2).await;
+        let level = level(started);
+        if chain.as_ref().is_some_and(|chain| !chain.advance(level)) {
+            continue;
+        }
         let Some(Baker { key, signer, extra }) = baker.borrow().clone() else {
             continue;
         };
 
-        let message = attestation(&key, level_round(level(started), 0), variant);
+        let message = attestation(&key, level_round(level, 0), variant);
         let message = [&message, extra].concat();
-        requests.spawn(async move { drop(signer.sign(&key, &message).await) });
+        let chain = chain.clone();
+        requests.spawn(async move {
+            if signer.sign(&key, &message).await.is_ok()
+                && let Some(chain) = chain
+            {
+                chain.include(level);
+            }
+        });
     }
 }
 
@@ -412,8 +448,14 @@ pub(super) async fn series_of(http: &reqwest::Client, url: &str) -> Option<Vec<(
     let samples = text.lines().filter_map(|line| line.rsplit_once(' '));
     let samples = samples.filter(|(series, value)| {
         let name = series.split('{').next().unwrap();
+        let is_used = match name {
+            "quorate_problem" => RULES.contains(series),
+            // The head is polled at irregular intervals, so its series can't be stretched.
+            "quorate_chain_head_level" => false,
+            _ => metrics.contains(name),
+        };
         // How long a signature takes depends on the machine that records.
-        metrics.contains(name) && !name.ends_with("_bucket") && *value != "inf"
+        is_used && !name.ends_with("_bucket") && *value != "inf"
     });
 
     let samples = samples.map(|(series, value)| {
