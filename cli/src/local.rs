@@ -11,6 +11,7 @@ pub(crate) mod octez;
 pub(crate) mod old_signer;
 pub(crate) mod process;
 pub(crate) mod shell_command;
+pub(crate) mod signer_address;
 pub(crate) mod signer_files;
 pub(crate) mod stopping;
 pub(crate) mod systemd;

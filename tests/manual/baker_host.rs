@@ -5,6 +5,7 @@ mod connect;
 mod host;
 mod load_balancer;
 mod other_bakers;
+mod replaced_signer;
 mod settings;
 mod units;
 

@@ -53,7 +53,7 @@ manager)
 	mkdir -p /etc/octez/instances/main
 	printf 'APP_BIN_DIR=/opt/octez\nOCTEZ_BAKER_BASE_DIR=%s\nOCTEZ_NODE_ENDPOINT=http://127.0.0.1:%s\n' $wallet $port >/etc/octez/instances/main/node.env
 	line='CMD="${APP_BIN_DIR}/octez-baker ${GLOBAL:-} --base-dir \"${OCTEZ_BAKER_BASE_DIR}\" --endpoint \"${OCTEZ_NODE_ENDPOINT}\""'
-	unit octez-baker@ octez "/bin/sh -lc '$line; CMD=\"\$CMD run remotely\"; exec \$CMD'" 'EnvironmentFile=-/etc/octez/instances/%i/node.env'
+	unit octez-baker@ octez "/bin/sh -lc '$line; CMD=\"\$CMD run remotely \${OCTEZ_BAKER_DELEGATES_ARGS:-}\"; exec \$CMD'" 'EnvironmentFile=-/etc/octez/instances/%i/node.env'
 	ln -sf "$here/main.py" /opt/octez/signatory
 	unit octez-signatory@ octez "/bin/sh -lc 'exec \"\${APP_BIN_DIR}/signatory\" serve --config /var/lib/octez/signatory/%i/signatory.yaml'" \
 		'EnvironmentFile=-/etc/octez/instances/%i/node.env'

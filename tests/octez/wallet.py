@@ -100,7 +100,13 @@ class Wallet:
         for name, known in self.hashes.items():
             if known == key and name in self.secrets:
                 return name
-        raise OSError(f"unknown secret key for {key}")
+        if not self.remote.startswith("http:"):
+            raise OSError(f"unknown secret key for {key}")
+
+        # Octez asks the default remote signer about any other key, and doesn't store the answer.
+        self.publics[key] = {"key": self.public_key(f"{self.remote.rstrip('/')}/{key}")}
+        self.secrets[key], self.hashes[key] = f"remote:{key}", key
+        return key
 
     def rpc(self, path: str, body: object = None) -> Any:
         return call(self.endpoint.rstrip("/") + path, body)

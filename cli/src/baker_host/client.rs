@@ -1,5 +1,6 @@
 //! A [wallet](Wallet), together with its bakers and the octez-client that can change it.
 
+use std::cell::LazyCell;
 use std::path::Path;
 
 use nix::unistd::Uid;
@@ -20,6 +21,7 @@ use crate::local::octez::{
 };
 use crate::local::process::Process;
 use crate::local::shell_command::{ShellCommand, account};
+use crate::local::signer_address::SignerAddress;
 use crate::local::wallets::{
     AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet, real_path,
 };
@@ -313,6 +315,13 @@ impl<'a> WalletClient<'a> {
         names.filter_map(|name| self.find_key(name)).collect()
     }
 
+    /// Returns the keys on the command lines of its running bakers.
+    pub(crate) fn named_keys(&self) -> Vec<PublicKeyHash> {
+        self.running_bakers()
+            .flat_map(|baker| self.keys_named_by(baker))
+            .collect()
+    }
+
     /// Returns the names on a running baker's command line for which it would find no key if it
     /// started now. A stopped baker's command line isn't exact enough to tell.
     pub(crate) fn unknown_keys_named_by(&self, baker: &Program) -> Vec<String> {
@@ -320,9 +329,18 @@ impl<'a> WalletClient<'a> {
             return Vec::new();
         };
 
+        // At every start, Octez asks its default remote signer about the keys that the wallet lacks.
+        let has_remote_signer = LazyCell::new(|| {
+            let Some(signer) = &settings.remote_signer else {
+                return false;
+            };
+            !SignerAddress::from_uri(&signer.url)
+                .is_some_and(|address| address.is_shared_with(baker) && address.is_down())
+        });
+
         let mut names = settings.named_keys.clone();
         names.retain(|name| match self.find_key(name) {
-            Some(key) => !self.can_sign_with(key) && settings.remote_signer.is_none(),
+            Some(key) => !self.can_sign_with(key) && !*has_remote_signer,
             // Octez can also read an address from a file.
             None => !self.wallet.lists(name) && !name.starts_with("file:") && !name.contains('/'),
         });

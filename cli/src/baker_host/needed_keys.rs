@@ -86,9 +86,15 @@ async fn needed_by(
 
     let bakes_on_chain =
         client.is_in_use() && chain.is_some_and(|chain| !is_other_chain(chain, roster));
+    // A key in the previous signer can be on the command line without being in the wallet.
+    let mut named_elsewhere = client.named_keys();
+    named_elsewhere.retain(|named| roster.keys.iter().all(|key| key.key != *named));
+
     // Keep the delegates that this wallet bakes for.
     delegates.retain(|address, keys| {
-        let has_current_key = keys.iter().any(|key| client.can_sign_with(key.hash));
+        let has_current_key = keys
+            .iter()
+            .any(|key| client.can_sign_with(key.hash) || named_elsewhere.contains(&key.hash));
         if has_current_key || has_former_key(&own_keys, *address) {
             return true;
         }
@@ -115,6 +121,7 @@ async fn look_up_delegates(
     let addresses = own_keys
         .iter()
         .filter_map(|key| Some(key.delegate.as_ref()?.address))
+        .chain(client.named_keys())
         .chain(client.aliases.iter().map(|alias| alias.key));
     for address in limit_lookups(addresses) {
         if let Ok(keys) = octez_node.delegate_keys(address).await {

@@ -5,6 +5,7 @@ use status::Severity;
 use status::phrasing::join_with_and;
 
 use super::finding::{Finding, LocalCode};
+use super::needed_keys::where_keys_are_listed;
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
@@ -72,10 +73,11 @@ fn names_unknown_keys(client: &WalletClient<'_>, baker: &Program) -> Option<Find
         baker.name(),
         join_with_and(names.iter().map(|name| format!("{name:?}")))
     );
-    Some(
-        Finding::new(LocalCode::BakerNamesUnknownKey, Severity::Soon, diagnosis).with_fix(
-            "It will fail at its next restart or protocol change. Remove any retired key from its \
-         command line and restart it, or import the key into the wallet again.",
-        ),
-    )
+    let fix = format!(
+        "It will fail at its next restart or protocol change, because no default remote signer \
+         answers for that key either. Remove any retired key from its command line and restart it; \
+         see {}. If your baker still needs the key, import it into the wallet again.",
+        where_keys_are_listed()
+    );
+    Some(Finding::new(LocalCode::BakerNamesUnknownKey, Severity::Soon, diagnosis).with_fix(fix))
 }

@@ -5,16 +5,13 @@
 
 use node::facts::RosterKey;
 use rules::state::KeyRole;
-use status::Severity;
 use status::phrasing::join_with_and;
+use status::{Severity, manual};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::local::octez::Program;
-
-const ADD_ALIASES: &str = "Add each alias that it should bake with, keeping the existing ones, and \
-    restart it. With the Octez packages, extend BAKER_KEY in /etc/default/octez-baker.";
 
 /// Checks the baker's command line and its wallet. `keys` are the cluster's keys that the wallet
 /// requests from the load balancer.
@@ -89,7 +86,7 @@ fn check_command_line(
                 client.alias_for(key.hash)
             );
             let finding = Finding::new(LocalCode::BakerLacksKey, Severity::Later, diagnosis);
-            report.add(finding.with_fix(ADD_ALIASES).advisory());
+            report.add(finding.with_fix(add_aliases_advice()).advisory());
         }
     }
 
@@ -122,9 +119,21 @@ fn check_command_line(
         baker.name()
     );
     let mut finding =
-        Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(ADD_ALIASES);
+        Finding::new(LocalCode::BakerLacksKey, severity, diagnosis).with_fix(add_aliases_advice());
     finding.problem.key = needed;
     report.add(finding);
+}
+
+fn add_aliases_advice() -> String {
+    format!(
+        "Add each alias that it should bake with, keeping the existing ones, and restart it. Use \
+         your installer's setting, because it can undo an edit to the unit; see {}.",
+        where_keys_are_listed()
+    )
+}
+
+pub(super) fn where_keys_are_listed() -> String {
+    manual::section("baker-host", "Keys on the command line")
 }
 
 #[cfg(test)]

@@ -1,27 +1,26 @@
 //! Checks the previous signer in a migration to new keys. It must run until they are active, and
 //! can then be turned off. It has none of the cluster's keys, so it can't cause double signing.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use reqwest::Url;
 use status::phrasing::join_with_and;
 use status::{Phase, Severity};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
+use super::needed_keys::where_keys_are_listed;
 use super::report::Report;
 use super::signers::with_stop_command;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::inventory::HostInventory;
 use crate::local::old_signer::{active_signers, stored_keys};
-use crate::local::wallets::{Alias, SigningMethod};
+use crate::local::signer_address::SignerAddress;
+use crate::local::wallets::SigningMethod;
 
 const CONDITION: &str = "you need it for voting, staking, payouts or another baker";
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reports a signer that was turned off too early.
-pub(super) async fn check_is_running(
+pub(super) fn check_is_running(
     report: &mut Report,
     inventory: &HostInventory,
     client: &WalletClient<'_>,
@@ -29,33 +28,28 @@ pub(super) async fn check_is_running(
     // The wallet's keys don't show which delegate an unregistered key is meant for, so this
     // treats a delegate without any of our keys like one whose keys are pending.
     let is_waiting = Phase::of_listed(&client.needed_keys) != Some(Phase::Active);
-    // An address in a container's wallet may not be reachable from the host.
-    let bakes_here = client
-        .bakers
-        .iter()
-        .any(|baker| baker.pid.is_some() && !baker.has_own_network());
-    if !is_waiting || !bakes_here {
+    if !is_waiting {
         return;
     }
 
-    for alias in &client.aliases {
+    for (key, uri) in keys_in_other_signers(inventory, client) {
+        let Some(address) = SignerAddress::from_uri(uri) else {
+            continue;
+        };
+
         let is_active = client
             .keys_elsewhere
             .iter()
-            .any(|key| key.hash == alias.key && key.pending.is_none());
-        if !is_active || !uses_other_signer(inventory, alias) {
-            continue;
-        }
-        let Some(address) = network_address(alias) else {
-            continue;
-        };
-        if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
+            .any(|registered| registered.hash == key && registered.pending.is_none());
+        let bakes_here = client
+            .running_bakers()
+            .any(|baker| address.is_shared_with(baker));
+        if !is_active || !bakes_here || !address.is_down() {
             continue;
         }
 
         let diagnosis = format!(
-            "Your baker still bakes with {}, but its signer at {address} is not responding",
-            alias.key
+            "Your baker still bakes with {key}, but its signer at {address} is not responding"
         );
         report.add(
             Finding::new(LocalCode::CurrentSignerDown, Severity::Now, diagnosis).with_fix(
@@ -64,18 +58,6 @@ pub(super) async fn check_is_running(
             ),
         );
     }
-}
-
-fn network_address(alias: &Alias) -> Option<String> {
-    let SigningMethod::Remote(uri) = &alias.signing_method else {
-        return None;
-    };
-    let url = Url::parse(uri).ok()?;
-    Some(format!(
-        "{}:{}",
-        url.host_str()?,
-        url.port_or_known_default()?
-    ))
 }
 
 /// Says when the signer can be turned off. The operator may still need it, so this never fails the
@@ -90,22 +72,24 @@ pub(super) fn check_is_replaced(
         return;
     }
 
-    for alias in client
-        .aliases
-        .iter()
-        .filter(|alias| uses_other_signer(inventory, alias))
-    {
+    for key in keys_in_other_signers(inventory, client).into_keys() {
+        let is_named = client.named_keys().contains(&key);
+        if is_named {
+            report.add(still_named(key));
+        }
+
         let excluded = [];
         let signer = active_signers(&inventory.programs, &excluded)
-            .find(|signer| stored_keys(signer).is_some_and(|keys| keys.contains(&alias.key)));
+            .find(|signer| stored_keys(signer).is_some_and(|keys| keys.contains(&key)));
 
         // We can't see whether a signer on another host is still on, so this can't be a to-do.
         let Some(signer) = signer else {
-            report.note(format!(
-                "Your baker's active keys are all in Quorate, so the old signer of {} can be off, \
-                 unless {CONDITION}.",
-                alias.key
-            ));
+            if !is_named {
+                report.note(format!(
+                    "Your baker's active keys are all in Quorate, so the old signer of {key} can be \
+                     off, unless {CONDITION}."
+                ));
+            }
             continue;
         };
 
@@ -116,18 +100,57 @@ pub(super) fn check_is_replaced(
         // The chain can't tell us whose consensus key an address is, so the operator must judge.
         let keys = join_with_and(stored_keys(signer).unwrap_or_default());
         let advice = format!(
-            "It holds {keys}. Keep its files, which may contain your manager key. Stop it unless \
-             {CONDITION}"
+            "It holds {keys}. Keep its files, which may contain your manager key. Once it is off, \
+             restart your baker, and run `quorate check` again. Stop it unless {CONDITION}"
         );
         let finding = Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis);
         report.add(with_stop_command(finding, Some(signer), &advice));
     }
 }
 
-/// An alias that bypasses Quorate with one of its keys has its own, more serious finding.
-fn uses_other_signer(inventory: &HostInventory, alias: &Alias) -> bool {
-    let is_ours = inventory.connections.iter().any(|connection| {
-        connection.frontend().serves(alias) || connection.record.keys.contains(&alias.key)
-    });
-    matches!(alias.signing_method, SigningMethod::Remote(_)) && !is_ours
+fn still_named(key: PublicKeyHash) -> Finding {
+    let diagnosis = format!(
+        "Quorate has taken over, so the old signer of {key} can be turned off once your baker no \
+         longer names that key"
+    );
+    let fix = format!(
+        "Take {key} off your baker's command line, unless it bakes for another delegate; see {}. \
+         Keep the key itself, which may be your manager key. Then turn off its signer, unless \
+         {CONDITION}. Finally, restart your baker, and run `quorate check` again.",
+        where_keys_are_listed()
+    );
+    Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis).with_fix(fix)
+}
+
+/// Returns the keys that a wallet's bakers request from another signer, each with that signer's URI.
+/// One of Quorate's own keys has a more serious finding in that case, so it's left out.
+fn keys_in_other_signers<'a>(
+    inventory: &HostInventory,
+    client: &'a WalletClient<'_>,
+) -> BTreeMap<PublicKeyHash, &'a str> {
+    let connections = || inventory.connections.iter();
+    let mut keys = BTreeMap::new();
+
+    for alias in &client.aliases {
+        if let SigningMethod::Remote(uri) = &alias.signing_method
+            && !connections().any(|connection| connection.frontend().serves(alias))
+        {
+            keys.entry(alias.key).or_insert(uri.as_str());
+        }
+    }
+
+    // A baker can also name a key that only its default remote signer knows.
+    for baker in client.running_bakers() {
+        if let Ok(settings) = &baker.settings
+            && let Some(signer) = &settings.remote_signer
+        {
+            let named = client.keys_named_by(baker).into_iter();
+            for key in named.filter(|key| !client.can_sign_with(*key)) {
+                keys.insert(key, signer.url.as_str());
+            }
+        }
+    }
+
+    keys.retain(|key, _| !connections().any(|connection| connection.record.keys.contains(key)));
+    keys
 }

@@ -197,7 +197,8 @@ impl<'a> Change<'a> {
             {
                 return Some(format!(
                     "The baker in {} would not start again, because its wallet lacks {name:?}. \
-                     Remove that key from its command line.",
+                     If that key is retired, remove it from its command line. Otherwise, check its \
+                     signer.",
                     baker.name()
                 ));
             }

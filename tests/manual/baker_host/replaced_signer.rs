@@ -1,0 +1,87 @@
+//! A migration to new keys must end with a baker that can restart without its old signer.
+
+use tezos::Curve;
+
+use super::connect::assert_contains_all;
+use super::host::BakerHost;
+use super::other_bakers::wait_for_port;
+use super::units::wait_until;
+use super::{key, local_entry, prepare_keys};
+
+const SETTINGS: &str = "/etc/octez/instances/main/node.env";
+
+fn restart_baker_with(host: &BakerHost, keys: &str) {
+    host.paste(&format!(
+        "echo OCTEZ_BAKER_DELEGATES_ARGS={keys} >>{SETTINGS}; systemctl restart $BAKER"
+    ));
+}
+
+fn start_signer(host: &BakerHost) {
+    host.paste("systemctl start octez-signatory@main");
+    wait_for_port(host, 6732);
+}
+
+fn stop_signer(host: &BakerHost) {
+    host.paste("systemctl stop octez-signatory@main");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
+    let mut host = BakerHost::new();
+    let (baker, old) = key(Curve::Ed25519);
+    let [consensus, companion] = prepare_keys(&host).map(|(_, key)| key.public_key().hash());
+    host.write_wallet(
+        "var/lib/octez/signatory/main",
+        &[local_entry("baker", &baker)],
+    );
+    host.write_wallet("var/lib/octez/baker-main", &[]);
+    host.start("manager", &old).await;
+
+    start_signer(&host);
+    host.paste(&format!(
+        "echo GLOBAL=-R http://127.0.0.1:6732 >>{SETTINGS}"
+    ));
+    restart_baker_with(&host, &old);
+    assert_eq!(host.attest(1), "501 old");
+
+    host.paste(&format!(
+        "quorate key rotate /prepared --baker {old} --authorized-key none --yes --octez-node $ENDPOINT"
+    ));
+    let connect = format!(
+        "quorate connect 127.0.0.2 --listen 127.0.0.1:6733 --key {consensus} --key {companion} --yes"
+    );
+
+    // `connect` must not restart a baker that couldn't start again.
+    stop_signer(&host);
+    host.assert_fails(&connect, "would not start again");
+    start_signer(&host);
+    host.assert_fails(&connect, "baker-host.md");
+
+    restart_baker_with(&host, &format!("{old} {consensus} {companion}"));
+    assert_eq!(host.attest(1), "502 old");
+    host.paste(&format!(
+        "printf 'consensus {consensus} 9\ncompanion {companion} 9\n' >/chain/registrations"
+    ));
+    assert!(!host.check().contains("its wallet lacks"));
+    stop_signer(&host);
+    host.check_fails_with("current_signer_down", &[&old]);
+
+    start_signer(&host);
+    host.paste(&format!("echo {consensus} {companion} >/chain/keys"));
+    assert_eq!(host.attest(50), "552 quorate");
+    assert_contains_all(
+        &host.check(),
+        &["can be turned off", &format!("Take {old} off")],
+    );
+
+    stop_signer(&host);
+    assert_eq!(host.attest(1), "553 quorate");
+    host.check_fails_with("baker_names_unknown_key", &[&old]);
+    host.paste("systemctl restart $BAKER");
+    wait_until(&host, "systemctl show $BAKER | grep -qx ExecMainStatus=1");
+
+    restart_baker_with(&host, &format!("{consensus} {companion}"));
+    assert_eq!(host.attest(1), "554 quorate");
+    assert!(!host.check().contains("command line"));
+}
