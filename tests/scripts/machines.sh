@@ -125,7 +125,7 @@ eventually() { # eventually MACHINE COMMANDS: retries for two minutes
 
 last_baked() { tail -n 1 "$dir/baker/chain/baked" | cut -d ' ' -f 1; }
 
-client() { on baker ". /chain/way; runuser -u \$BAKER_USER -- \$CLIENT --base-dir \$WALLET $*"; }
+client() { on baker ". /chain/way; runuser -u \$BAKER_USER -- \$CLIENT --base-dir \$WALLET ${client_options:-} $*"; }
 
 install_octez() { # install_octez WAY: the baker's wallet gets the secret key, which is also in $dir/secret
 	echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir/secret"
@@ -134,14 +134,19 @@ install_octez() { # install_octez WAY: the baker's wallet gets the secret key, w
 	client import secret key baker "$(cat "$dir/secret")"
 }
 
-# Starts baking with an octez-signer on the port that the load balancer prefers. The cycles are short, so new keys become active in minutes.
+# Starts a chain on which new keys become active in minutes, and waits for its node and the old signer.
+start_short_cycles() {
+	on baker "echo $cycle_levels >/chain/cycle; echo 43200 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node"
+	eventually baker '. /chain/way; curl -f 127.0.0.1:6732/authorized_keys && curl -f $ENDPOINT/version'
+}
+
+# Starts baking with an octez-signer on the port that the load balancer prefers.
 bake_with_old_signer() {
 	printf '[Service]\nUser=tzsigner\nExecStart=/usr/bin/octez-signer launch http signer\n[Install]\nWantedBy=multi-user.target\n' \
 		>"$dir/baker/etc/systemd/system/octez-signer.service"
 	on baker "runuser -u tzsigner -- octez-signer import secret key baker $(cat "$dir/secret")
-		systemctl enable --quiet --now octez-signer
-		echo $cycle_levels >/chain/cycle; echo 43200 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node"
-	eventually baker 'curl -f 127.0.0.1:6732/authorized_keys && curl -f 127.0.0.1:8732/version'
+		systemctl enable --quiet --now octez-signer"
+	start_short_cycles
 	client import secret key baker "http://127.0.0.1:6732/$key" --force
 	on baker 'systemctl start octez-baker'
 	eventually baker 'grep " old$" /chain/baked'
@@ -165,4 +170,19 @@ require_lost_levels() { # require_lost_levels MAXIMUM [FIRST_LEVEL]
 		$1 >= first && $2 != "lost:" && !seen[$1]++ { signed++ }
 		END { levels = $1 - first + 1; print levels - signed, "of", levels, "levels were lost"; exit levels - signed > maximum }
 	' "$dir/baker/chain/baked"
+}
+
+# A dependency on the old signer can stay hidden for as long as the baker keeps running.
+reboot_baker_host() {
+	on baker 'systemctl poweroff' || true
+	timeout 120 tail --pid "${launcher[baker]}" -f /dev/null
+	# The mock chain resumes from this level.
+	echo $(($(last_baked) + 1)) >"$dir/baker/chain/level"
+	: >"$dir/baker/chain/baked"
+	boot baker
+	eventually baker 'grep -q " quorate$" /chain/baked && quorate check'
+	grep '^Connected: ' "$dir/out"
+	on baker '! grep " old$" /chain/baked'
+	on baker '! systemctl list-units --type=service --state=active | grep -E "signer|signatory"'
+	echo "the baker has survived a reboot"
 }

@@ -2,17 +2,20 @@
 # Installs Quorate with the commands of install.md or manual-install.md in the package, on three new Debian machines and one for the baker. The machines are containers
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as upgrade.md says. Needs root.
 #
-#   tests/scripts/test-install.sh packages|manager|tezbake|container|firewalls PACKAGE.deb    install.md, with one way to run octez
+#   tests/scripts/test-install.sh packages|tezbake|container|firewalls PACKAGE.deb            install.md, with one way to run octez
 #   tests/scripts/test-install.sh new-keys PACKAGE.deb                                        the whole manual, with test-life.sh
+#   tests/scripts/test-install.sh manager PACKAGE.deb                                         new keys for octez-manager, with test-manager.sh
 #   tests/scripts/test-install.sh by-hand PACKAGE.deb [NEWER.deb]
 #
 # `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use. `container` runs the baker in
-# Podman, as baker-container.md describes. The ways in the first line import the key, replace all three nodes, and reboot the baker host.
+# Podman, as baker-container.md describes. The ways in the first line import the key and replace all three nodes. Every way reboots the
+# baker host with the old signer off.
 set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
 package=$(realpath "$2")
 [ "$way" != new-keys ] || exec tests/scripts/test-life.sh "$package"
+[ "$way" != manager ] || exec tests/scripts/test-manager.sh "$package"
 newer=${3:+$(realpath "$3")}
 . tests/scripts/machines.sh
 dpkg-deb --extract "$package" "$dir/package"
@@ -52,6 +55,19 @@ follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/o
 
 members=
 
+start_chain() {
+	# The chain grows as that of Mainnet does, from the first level of the key on.
+	on baker 'echo 1030 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node'
+}
+
+# Afterward, this test requests the signatures itself.
+reboot_and_stop_baker() {
+	reboot_baker_host
+	on baker '. /chain/way; systemctl stop $BAKER'
+	unused_level=$(($(last_baked) + 5))
+	on baker "echo $unused_level >/chain/level; rm /chain/seconds"
+}
+
 by_hand() {
 	# The second account of octez's sandbox signs the requests.
 	request_key=edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9
@@ -69,6 +85,13 @@ by_hand() {
 			follow $number baker
 		fi
 	done
+
+	# The oldest packages that can be upgraded leave the baker to the operator.
+	[ -z "$newer" ] || return 0
+	start_chain
+	on baker '. /chain/way; systemctl restart $BAKER'
+	eventually baker 'grep -q " quorate$" /chain/baked'
+	reboot_and_stop_baker
 }
 
 shown() { # shown PATTERN: waits until the terminal of n1 shows this, and prints it
@@ -119,19 +142,6 @@ replace_all_nodes() {
 	echo "the load balancer has followed the cluster to three new machines"
 }
 
-reboot_baker_host() {
-	on baker 'systemctl poweroff' || true
-	timeout 120 tail --pid "${launcher[baker]}" -f /dev/null
-	# The mock chain resumes from this level.
-	echo $(($(last_baked) + 1)) >"$dir/baker/chain/level"
-	: >"$dir/baker/chain/baked"
-	boot baker
-	eventually baker 'grep -q " quorate$" /chain/baked && quorate check'
-	grep '^Connected: ' "$dir/out"
-	on baker '! grep " old$" /chain/baked'
-	echo "the baker has survived a reboot"
-}
-
 # Types what a person types on n1, and copies the line to the others.
 person() {
 	answer 'your octez-node:' 10.0.0.10
@@ -177,8 +187,7 @@ with_setup() {
 	person | on n1 "script -qefc '$(step 2)' /dev/null" >"$dir/terminal"
 	cat "$dir/terminal"
 	if grep -q edsk "$dir/terminal"; then return 1; fi
-	# The chain grows as that of Mainnet does, from the first level of the key on.
-	on baker 'echo 1030 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node'
+	start_chain
 	local line machine
 	line=$(shown 'quorate connect 10.*')
 	# A tired person opens the ports of one node, then those of the others.
@@ -195,10 +204,7 @@ with_setup() {
 	replace_all_nodes
 	on baker '! grep " old$" /chain/baked'
 	require_lost_levels 0
-	reboot_baker_host
-	on baker '. /chain/way; systemctl stop $BAKER'
-	unused_level=$(($(last_baked) + 5))
-	on baker "echo $unused_level >/chain/level; rm /chain/seconds"
+	reboot_and_stop_baker
 }
 
 unused_level=1081
