@@ -127,8 +127,15 @@ async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
     let mut addresses = resolve(name).await;
     addresses.sort_by_key(|address| (Some(address.ip()) != last_ip, address.is_ipv6(), *address));
 
-    if addresses.len() > 1 {
-        for address in &addresses {
+    // A resolver can be wrong, so a working address gives way only to another one that works.
+    let mut candidates = addresses.clone();
+    if name.ip().is_none() {
+        let previous = last_ip.map(|ip| SocketAddr::new(ip, name.port()));
+        candidates.extend(previous.filter(|previous| !addresses.contains(previous)));
+    }
+
+    if candidates.len() > 1 {
+        for address in &candidates {
             if accepts(&[*address]).await {
                 return (*address).into();
             }
@@ -167,4 +174,29 @@ async fn accepts(addresses: &[SocketAddr]) -> bool {
         timeout(CONNECT_TIMEOUT, TcpStream::connect(addresses)).await,
         Ok(Ok(_))
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_keeps_its_working_address_until_the_resolved_one_works() {
+        let old_node = TcpListener::bind("127.0.0.2:0").unwrap();
+        let old = Address::from(old_node.local_addr().unwrap());
+        let at = |host| format!("{host}:{}", old.port()).parse::<Address>().unwrap();
+        let (name, new) = (at("localhost"), at("127.0.0.1"));
+
+        assert_eq!(best_address(&name, Some(&old)).await, old);
+        // An IP address in the node list can't be a wrong answer.
+        assert_eq!(best_address(&new, Some(&old)).await, new);
+
+        let new_node = TcpListener::bind(new.to_string()).unwrap();
+        assert_eq!(best_address(&name, Some(&old)).await, new);
+
+        drop((old_node, new_node));
+        assert_eq!(best_address(&name, Some(&old)).await, new);
+    }
 }

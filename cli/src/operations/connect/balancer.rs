@@ -123,13 +123,23 @@ pub(super) async fn start(
         addresses::nearest_first(roster.nodes.iter().map(Node::from).collect()).await;
     let config = config.with_nearby_standby(has_nearby_standby(&round_trips));
 
+    // After a recovery, the same names belong to new nodes, and the old ones must not stand in.
+    let is_same_cluster = Connection::load(&connection.slot)?
+        .and_then(|saved| saved.record.cluster_id)
+        .is_none_or(|id| Some(id) == connection.record.cluster_id);
+    let last_known = if is_same_cluster {
+        config.servers()
+    } else {
+        Vec::new()
+    };
+
     let has_follower = services::is_follower_running(machine);
     let mut servers = Vec::new();
     for node in nodes {
         servers.push(if has_follower {
-            addresses::server_for(&node, &config.servers()).await
+            addresses::server_for(&node, &last_known).await
         } else {
-            addresses::server_without_follower(&node, &config.servers()).await
+            addresses::server_without_follower(&node, &last_known).await
         });
     }
     connection.config = Some(addresses::configure(&config, &servers).await);
