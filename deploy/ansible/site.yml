@@ -16,7 +16,10 @@
     ansible_pipelining: true
     is_first_run: "{{ quorate_create_cluster | default(false) | bool }}"
     address: "{{ quorate_address | default(ansible_host) }}"
-    node_name: "{{ quorate_name | default(inventory_hostname_short) }}"
+    # A node's name must start with a letter, so an IP address can't serve as one.
+    is_listed_by_address: "{{ inventory_hostname is match('[0-9.]+$|.*:') }}"
+    name_from_address: "node-{{ inventory_hostname[-27:] | regex_replace('[.:]', '-') }}"
+    node_name: "{{ quorate_name | default(name_from_address if is_listed_by_address | bool else inventory_hostname_short) }}"
     baker_host: "{{ groups.quorate_baker_hosts | first }}"
     # `group_by` lists the hosts as they respond, so take their order from the inventory.
     members: "{{ groups.quorate_nodes | select('in', groups.quorate_members | default([])) | list }}"

@@ -21,6 +21,8 @@ allow_login() { # allow_login MACHINE
 write_inventory() {
 	sed -e "s|/path/to/quorate.deb|$package|; s|tz1[.][.][.]|$key|; /ohio:/a\\      quorate_voting_only: true" \
 		deploy/ansible/inventory.example.yml >"$dir/inventory.yml"
+	# One route lists its hosts by their addresses alone.
+	[ "$way" != import ] || sed -i '/ansible_host:/d; s/ paris:/ 10.0.0.1:/; s/ berlin:/ 10.0.0.2:/; s/ ohio:/ 10.0.0.3:/; s/ baker:/ 10.0.0.10:/' "$dir/inventory.yml"
 	{
 		echo "quorate_heartbeat_url: http://10.0.0.10:8732/version?$ping_secret"
 		if [ "$way" = import ]; then echo "quorate_secret_key: $(cat "$dir/secret")"; else echo "quorate_new_keys_password: $password"; fi

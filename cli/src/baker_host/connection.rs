@@ -11,6 +11,7 @@ use std::path::Path;
 
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
+use node::input::{CONFIG_BYTES_MAX, read_text_file};
 use raft_store::disk;
 
 use super::choice::ClusterProfile;
@@ -287,7 +288,11 @@ fn unsuitable_settings(machine: &Machine) -> Vec<&'static str> {
 }
 
 fn read_additions(path: &Path) -> Result<Additions> {
-    let text = read(path)?.unwrap_or_default();
+    if !disk::exists(path).map_err(ExitError::io)? {
+        return Ok(Additions::default());
+    }
+
+    let text = read_text_file(path, CONFIG_BYTES_MAX).map_err(ExitError::io)?;
     Additions::parse(&text).ok_or_else(|| {
         ExitError::failed(format!(
             "{} must start with a section, such as `global` or `listen stats`",

@@ -24,7 +24,9 @@
 
     - name: Start the load balancer and update the wallet
       ansible.builtin.command:
-        cmd: quorate connect --yes {{ hostvars[inviter].quorate_address | default(hostvars[inviter].ansible_host) | quote }}
+        cmd: >-
+          quorate connect --yes
+          {{ hostvars[inviter].quorate_address | default(hostvars[inviter].ansible_host) | default(inviter) | quote }}
       changed_when: true
 
     - name: Remove the marker

@@ -119,6 +119,33 @@ fn an_error_quotes_the_additions_only_if_everyone_can_read_them() {
 
 #[test]
 #[ignore = "needs HAProxy"]
+fn additions_have_the_size_limit_and_encodings_of_other_user_written_files() {
+    let site = single_node();
+    let _balancer = start_balancer(&site);
+    let save = |command: &str| {
+        site.sh(5, &format!("({command}) >haproxy.local.cfg"))
+            .unwrap()
+    };
+
+    save("printf 'global\n# from Windows\n' | iconv -t UTF-16");
+    // Without a wallet, the command fails after it has updated the load balancer.
+    site.script(5, CONNECT).ok();
+    let accepted = read(&site, "haproxy.cfg");
+    assert!(accepted.contains("# from Windows"), "{accepted}");
+
+    for (command, reason) in [
+        ("echo global; seq -f '# %070g' 20000", "is larger than"),
+        (r"printf 'global\n# caf\351\n'", "line 2 is not UTF-8"),
+    ] {
+        save(command);
+        let error = site.script(5, CONNECT).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+        assert_eq!(read(&site, "haproxy.cfg"), accepted);
+    }
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
 fn the_suggested_command_explains_a_failed_reload_after_it_was_undone() {
     let site = single_node();
     let _balancer = start_balancer(&site);
