@@ -83,7 +83,7 @@ def use_protocol(wallet: Wallet, words: list[str]) -> bool:
             call_self(name, entrypoint, 1)
         case ["finalize", "unstake", "for", name]:
             call_self(name, "finalize", 0)
-        case ["transfer", amount, "from", name, "to", other] if amount.isdigit():
+        case ["transfer", amount, "from", name, "to", other, *cap] if amount.isdigit() and cap[:-1] in ([], ["--burn-cap"]):
             manage(name, 108, b"\1\0" + keys.binary(wallet.key(other)) + b"\0")
         case ["register", "key", name, "as", "delegate"]:
             manage(name, 110, b"\xff" + keys.binary(wallet.key(name)))
