@@ -33,6 +33,7 @@ use tezos::PublicKeyHash;
 pub(crate) use self::activation::{activation, activation_notice};
 pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
+pub use self::losses::DAL_ADVICE;
 pub use self::nodes::unknown_members_fix;
 pub use self::registration::diagnose_unused_companion;
 use crate::{Code, Facts, OldNode, Problem, Severity, Topic, Verdict};

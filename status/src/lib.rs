@@ -27,7 +27,8 @@ pub mod text;
 pub use alerting::{AlertState, Topic, severity_labels};
 pub use diagnose::bakers::LAG_LEVELS_MAX;
 pub use diagnose::{
-    diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
+    DAL_ADVICE, diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix,
+    voting_command,
 };
 pub use facts::{
     Activation, BLOCK_TIME_S, BakerMisses, DalParticipation, DalSlots, Delegate, DelegateKey,

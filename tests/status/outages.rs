@@ -37,8 +37,8 @@ const BASELINE_END: usize = 60;
 /// A scrape at which a new key still waits for its first level.
 const KEY_PENDING: usize = START + 6;
 
-/// The minutes by which each recording is stretched at `START`, and at `REPAIR`, or at
-/// `KEY_PENDING` if a key waits. The rules look at the last hour, and the recordings are shorter.
+/// The minutes by which each recording is stretched at `START`, and again at its next steady
+/// state. The rules look at the last hour, and the recordings are shorter.
 const STRETCH_MINUTES: usize = 65;
 
 /// What happens to a cluster of three nodes with a baker and HAProxy.
@@ -259,10 +259,12 @@ fn promtool_test(every: usize) -> String {
     );
     for Case { outage, .. } in OUTAGES {
         let mut recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
-        let waits = matches!(outage, Outage::KeyEnrolled | Outage::KeyChanged);
-        if !outage.is_brief() {
-            recording.stretch(if waits { KEY_PENDING } else { REPAIR }, STRETCH_MINUTES);
-        }
+        let steady_at = match outage {
+            Outage::KeyEnrolled | Outage::KeyChanged => KEY_PENDING,
+            _ if outage.is_brief() => BASELINE_END,
+            _ => REPAIR,
+        };
+        recording.stretch(steady_at, STRETCH_MINUTES);
         recording.stretch(START, STRETCH_MINUTES);
         text += &recording.input(&job(outage), every);
     }

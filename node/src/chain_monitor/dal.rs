@@ -5,8 +5,8 @@ use tezos::PublicKeyHash;
 
 use super::activity::KeyActivity;
 use crate::hello::tally::Tally;
-use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::CyclePosition;
+use crate::octez_node::{OctezError, OctezNode};
 
 /// Adds one reading to the tally. A failed RPC adds nothing, so it can't look like a stall.
 pub(super) async fn refresh(
@@ -25,7 +25,12 @@ pub(super) async fn refresh(
 
     let mut participation = match tally.dal {
         Some((known, _)) => known,
-        None => previous_cycle(node, head, baker).await,
+        None => match previous_cycle(node, head, baker).await {
+            Ok(previous) => previous,
+            // Try again, unless this cycle has already answered the question.
+            Err(error) if error.may_be_transient() && slots.attested == 0 => return,
+            Err(_) => DalParticipation::default(),
+        },
     };
     participation.record(slots, key.last_attestation);
     tally.dal = Some((participation, tally.head_at_s));
@@ -36,14 +41,11 @@ async fn previous_cycle(
     node: &OctezNode,
     head: CyclePosition,
     baker: PublicKeyHash,
-) -> DalParticipation {
+) -> Result<DalParticipation, OctezError> {
     let mut participation = DalParticipation::default();
-    if let Some(block) = head.previous_totals_block()
-        && let Ok(slots) = node
-            .dal_slots(baker, block, head.cycle.saturating_sub(1))
-            .await
-    {
-        participation.record(slots, None);
+    if let Some(block) = head.previous_totals_block() {
+        let cycle = head.cycle.saturating_sub(1);
+        participation.record(node.dal_slots(baker, block, cycle).await?, None);
     }
-    participation
+    Ok(participation)
 }

@@ -25,8 +25,7 @@ use super::sealed::{self, Sealed};
 use super::share::{self, Share, Shares};
 use super::share_file::{self, ShareFile, ShareSecret};
 use crate::exit::ExitError;
-use crate::tasks::Tasks;
-use crate::tasks::unblock;
+use crate::tasks::{Tasks, unblock};
 
 /// The bounds of the exponential backoff while the token is unavailable.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);

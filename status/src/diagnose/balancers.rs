@@ -12,7 +12,7 @@ use crate::{Code, Facts, NodeReport, Problem, Severity};
 const CHECKS_MIN: u32 = 10;
 
 pub(super) fn diagnose(facts: &Facts, healthy: &[&NodeReport]) -> Vec<Problem> {
-    // In a cluster that was set up manually, each node may have its own checker, such as a kubelet.
+    // In a cluster that was set up manually, the checks may not come from a load balancer at all.
     // The connect command exists only after `quorate setup`.
     let Some(connect) = &facts.connect_command else {
         return Vec::new();

@@ -14,6 +14,12 @@ const ALERT_BLOCKS: u32 = 3;
 /// be weeks away.
 const REPORTED_MINUTES: u64 = 24 * 60;
 
+/// The fix for a [DAL stall](Problem::is_dal_stall).
+pub const DAL_ADVICE: &str = "Check that your DAL node is running and has peers, and that your baker \
+    is connected to it. A tz4 baker also needs its companion key. This problem clears within five \
+    minutes of the next attested slot. If you have turned the DAL off on purpose, it ends by \
+    itself after two whole cycles.";
+
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     // Disabling a key is how an operator says that its baker is no longer our concern.
     if !key.enabled {
@@ -105,16 +111,17 @@ fn dal_stall(key: &KeyFacts) -> Option<Problem> {
     let diagnosis = format!(
         "Your baker {baker} has stopped attesting DAL slots, which puts its DAL rewards at risk"
     );
-    let fix = "Check that your DAL node is running and has peers, and that your baker is connected \
-               to it. A tz4 baker also needs its companion key. This problem clears within five \
-               minutes of the next attested slot. If you have turned the DAL off on purpose, it ends \
-               by itself after two whole cycles.";
     let problem = Problem {
         // A baker can choose to do without the DAL.
         is_advisory: true,
         ..Problem::new(Code::Missed, Severity::Soon, diagnosis)
     };
-    Some(problem.with_aspect("dal").with_key(key.hash).with_fix(fix))
+    Some(
+        problem
+            .with_aspect("dal")
+            .with_key(key.hash)
+            .with_fix(DAL_ADVICE),
+    )
 }
 
 fn uncounted(key: &KeyFacts) -> Option<Problem> {

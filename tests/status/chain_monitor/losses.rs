@@ -372,16 +372,27 @@ async fn the_totals_of_a_cycle_include_its_last_minute_r56() {
 #[tokio::test]
 #[ignore = "in test-rest"]
 async fn a_dead_dal_node_is_reported_until_a_slot_is_attested_again_r55() {
-    let mut bakery = Bakery::attesting(100).await;
-    // The DAL node doesn't come back from a power cut.
-    bakery.chain.facts().dal_slots = Some((50, 50));
-    bakery.restart_all().await;
+    // The DAL node hasn't come back from an outage that began in the previous cycle.
+    let bakery = Bakery::attesting(CYCLE + 100).await;
+    let totals = json!({ "delegate_attested_dal_slots": 50, "delegate_attestable_dal_slots": 60 });
+    let path = format!(
+        "{}/context/delegates/{}/dal_participation",
+        CYCLE - 2,
+        bakery.hash
+    );
+    bakery.chain.stub(&path, totals);
 
-    for (attested, expected) in [(50, Some(Severity::Soon)), (51, None)] {
+    // Without a count, the RPC fails.
+    for (attested, expected) in [
+        (Some(0), Some(Severity::Soon)),
+        (None, None),
+        (Some(0), Some(Severity::Soon)),
+        (Some(1), None),
+    ] {
         let bake = || async {
             let level = bakery.chain.facts().level + 1;
             bakery.bake(level, &[Kind::Attestation]).await;
-            bakery.chain.facts().dal_slots = Some((attested, level));
+            bakery.chain.facts().dal_slots = attested.zip(Some(level));
             bakery.chain.wait_for_requests("denunciations", 1).await;
 
             severity_of(&bakery.status(1, |_| true).await, Code::Missed) == expected

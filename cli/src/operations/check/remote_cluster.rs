@@ -3,7 +3,7 @@
 //! More serious severities compare as smaller.
 //! `report.is_connecting` is set when these checks run at the end of `quorate connect`.
 
-use status::{Code, Outlook, Problem, Severity};
+use status::{Code, DAL_ADVICE, Outlook, Problem, Severity};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -66,11 +66,13 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
              it, and check again.",
         );
     }
-    if finding.problem.is_missing_attestations() {
+    if finding.problem.is_dal_stall() {
+        finding = finding.with_fix(DAL_ADVICE);
+    } else if finding.problem.is_missing_attestations() {
         finding = finding.with_fix(
             "Fix any other problems listed here. If levels are still being missed, run \
              `quorate status` on a node for details, including any failed or refused requests. If \
-             there are none, read your baker's log and check its octez-node and DAL node.",
+             there are none, read your baker's log and check its octez-node.",
         );
     } else {
         finding.is_advisory = finding.problem.severity > Severity::Soon;

@@ -215,7 +215,8 @@ impl Refused {
             } => format!(
                 "{kind} level {} below high watermark {first_level}: key {key} starts signing on \
                  {chain} at level {first_level}, because another signer may have signed earlier \
-                 levels; make sure that it has stopped, and wait until the chain reaches that level",
+                 levels; make sure that the other signer has stopped, and wait until the chain \
+                 reaches that level",
                 requested.level
             ),
             Refusal::BelowWatermark {
