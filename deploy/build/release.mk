@@ -50,8 +50,8 @@ publish:
 test-install: deb
 	@deploy/prerequisites.sh install
 	@lintian --fail-on error target/package/*.deb
-	@for way in new-keys packages manager tezbake container firewalls; do tests/scripts/test-install.sh $$way target/package/*.deb || exit; done
-	@tests/scripts/test-install.sh by-hand $(FROM) target/package/*.deb
+	@for way in new-keys packages manager tezbake container firewalls by-hand; do tests/scripts/test-install.sh $$way target/package/*.deb || exit; done
+	@$(if $(FROM),tests/scripts/test-install.sh by-hand $(FROM) target/package/*.deb)
 
 test-ansible: deb
 	@deploy/prerequisites.sh ansible

@@ -56,5 +56,6 @@ set_up_with_new_keys() {
 	)
 	joiners=(n2 n3)
 	follow n1 install 'quorate setup'
+	# shellcheck disable=SC2034 # operator.sh reads it.
 	joiners=()
 }

@@ -127,7 +127,7 @@ async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
     let mut addresses = resolve(name).await;
     addresses.sort_by_key(|address| (Some(address.ip()) != last_ip, address.is_ipv6(), *address));
 
-    // A resolver can be wrong, so a working address gives way only to another one that works.
+    // A resolver can be wrong, so a working address is replaced only by another one that works.
     let mut candidates = addresses.clone();
     if name.ip().is_none() {
         let previous = last_ip.map(|ip| SocketAddr::new(ip, name.port()));

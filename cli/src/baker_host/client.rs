@@ -21,7 +21,7 @@ use crate::local::octez::{
 };
 use crate::local::process::Process;
 use crate::local::shell_command::{ShellCommand, account};
-use crate::local::signer_address::SignerAddress;
+use crate::local::signer_socket::SignerSocket;
 use crate::local::wallets::{
     AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet, real_path,
 };
@@ -322,6 +322,23 @@ impl<'a> WalletClient<'a> {
             .collect()
     }
 
+    /// Returns the keys that a running baker names but its wallet lacks, each with the URL of the
+    /// default remote signer that it asks instead.
+    pub(crate) fn keys_in_default_signer(
+        &self,
+        baker: &'a Program,
+    ) -> Vec<(PublicKeyHash, &'a str)> {
+        let Some(url) = baker.default_signer_url() else {
+            return Vec::new();
+        };
+
+        self.keys_named_by(baker)
+            .into_iter()
+            .filter(|key| !self.can_sign_with(*key))
+            .map(|key| (key, url))
+            .collect()
+    }
+
     /// Returns the names on a running baker's command line for which it would find no key if it
     /// started now. A stopped baker's command line isn't exact enough to tell.
     pub(crate) fn unknown_keys_named_by(&self, baker: &Program) -> Vec<String> {
@@ -331,10 +348,10 @@ impl<'a> WalletClient<'a> {
 
         // At every start, Octez asks its default remote signer about the keys that the wallet lacks.
         let has_remote_signer = LazyCell::new(|| {
-            let Some(signer) = &settings.remote_signer else {
+            let Some(url) = baker.default_signer_url() else {
                 return false;
             };
-            !SignerAddress::from_uri(&signer.url)
+            !SignerSocket::from_uri(url)
                 .is_some_and(|address| address.is_shared_with(baker) && address.is_down())
         });
 

@@ -17,8 +17,8 @@ const REPORTED_MINUTES: u64 = 24 * 60;
 /// The fix for a [DAL stall](Problem::is_dal_stall).
 pub const DAL_ADVICE: &str = "Check that your DAL node is running and has peers, and that your baker \
     is connected to it. A tz4 baker also needs its companion key. This problem clears within five \
-    minutes of the next attested slot. If you have turned the DAL off on purpose, it ends by \
-    itself after two whole cycles.";
+    minutes of the next attested slot. If you have turned the DAL off on purpose, this warning ends \
+    by itself after two whole cycles.";
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     // Disabling a key is how an operator says that its baker is no longer our concern.

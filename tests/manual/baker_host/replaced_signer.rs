@@ -4,7 +4,7 @@ use tezos::Curve;
 
 use super::connect::assert_contains_all;
 use super::host::BakerHost;
-use super::other_bakers::wait_for_port;
+use super::other_bakers::{connected_baker, wait_for_port};
 use super::units::wait_until;
 use super::{key, local_entry, prepare_keys};
 
@@ -84,4 +84,21 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     restart_baker_with(&host, &format!("{consensus} {companion}"));
     assert_eq!(host.attest(1), "554 quorate");
     assert!(!host.check().contains("command line"));
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn a_load_balancer_on_the_old_signers_port_excuses_no_key_that_the_cluster_lacks() {
+    let host = connected_baker().await;
+    let client = "runuser -u tezos -- octez-client";
+    host.paste(&format!(
+        "{client} gen keys other --unencrypted &&
+        OTHER=$({client} show address other | sed -n 's/Hash: //p') &&
+        printf 'TEZOS_SIGNER_HTTP_HOST=127.0.0.1\nBAKER_KEY=baker %s\n' $OTHER >>/etc/default/octez-baker &&
+        systemctl restart $BAKER"
+    ));
+    wait_for_port(&host, 9000);
+
+    host.paste(&format!("{client} forget address other --force"));
+    host.check_fails_with("baker_names_unknown_key", &[]);
 }

@@ -281,6 +281,11 @@ impl Program {
             .is_some_and(|container| container.has_own_network)
     }
 
+    /// Returns the URL of its default remote signer, which might contain a password.
+    pub(crate) fn default_signer_url(&self) -> Option<&str> {
+        Some(&self.settings.as_ref().ok()?.remote_signer.as_ref()?.url)
+    }
+
     /// Returns whether its container hides both its wallet and its ports.
     pub(crate) fn is_opaque(&self) -> bool {
         self.wallet.is_none() && self.has_own_network()

@@ -108,7 +108,7 @@ pub(crate) async fn check_url(
     for client in clients.iter().filter(|client| client.may_bake(&clients)) {
         authorization::check(report, &url, client, known_keys).await;
         baker_process::check(report, client, known_keys, &signers);
-        baker_settings::check(report, client, &frontend);
+        baker_settings::check(report, client, &frontend).await;
     }
 
     // These must not keep a start script from starting a baker that works.
@@ -317,7 +317,7 @@ impl BakerCheck<'_> {
         authorization::check(report, &frontend.url, client, &requested).await;
         baker_process::check(report, client, &requested, self.signers);
         baker_process::check_starts_at_boot(report, client);
-        baker_settings::check(report, client, frontend);
+        baker_settings::check(report, client, frontend).await;
         needed_keys::check(report, client, &requested);
         self.evidence.check(report, Some(client), &requested);
     }

@@ -9,11 +9,12 @@ use super::needed_keys::where_keys_are_listed;
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
+use crate::local::http::get;
 use crate::local::network::is_own;
 use crate::local::octez::{Program, Settings};
 use crate::local::wallets::SigningMethod;
 
-pub(super) fn check(report: &mut Report, client: &WalletClient<'_>, frontend: &Frontend) {
+pub(super) async fn check(report: &mut Report, client: &WalletClient<'_>, frontend: &Frontend) {
     // Octez contacts the default remote signer only about aliases that have no secret key.
     let is_contacted = client
         .aliases
@@ -25,14 +26,19 @@ pub(super) fn check(report: &mut Report, client: &WalletClient<'_>, frontend: &F
         Severity::Nothing
     };
 
-    for settings in client.settings() {
-        report.extend(remote_signer_elsewhere(&settings, frontend, severity));
+    // Never advise removing a signer that the baker needs in order to start.
+    let is_needed = client
+        .running_bakers()
+        .any(|baker| !client.keys_in_default_signer(baker).is_empty());
+    if !is_needed {
+        for settings in client.settings() {
+            report.extend(remote_signer_elsewhere(&settings, frontend, severity));
+        }
     }
-    report.extend(
-        client
-            .running_bakers()
-            .filter_map(|baker| names_unknown_keys(client, baker)),
-    );
+
+    for baker in client.running_bakers() {
+        report.extend(names_unknown_keys(client, baker, frontend).await);
+    }
 }
 
 fn remote_signer_elsewhere(
@@ -62,8 +68,21 @@ fn remote_signer_elsewhere(
     )
 }
 
-fn names_unknown_keys(client: &WalletClient<'_>, baker: &Program) -> Option<Finding> {
-    let names = client.unknown_keys_named_by(baker);
+async fn names_unknown_keys(
+    client: &WalletClient<'_>,
+    baker: &Program,
+    frontend: &Frontend,
+) -> Option<Finding> {
+    let mut names = client.unknown_keys_named_by(baker);
+    // The load balancer may have taken over the old signer's port, but not all of its keys.
+    for (key, url) in client.keys_in_default_signer(baker) {
+        if frontend.is_at(url.trim_end_matches('/'))
+            && let Ok(response) = get(&format!("{}/keys/{key}", frontend.url), None).await
+            && response.status == 404
+        {
+            names.push(key.to_string());
+        }
+    }
     if names.is_empty() {
         return None;
     }
@@ -73,10 +92,14 @@ fn names_unknown_keys(client: &WalletClient<'_>, baker: &Program) -> Option<Find
         baker.name(),
         join_with_and(names.iter().map(|name| format!("{name:?}")))
     );
+    let remedy = match baker.default_signer_url() {
+        Some(_) => "make sure that its default remote signer is running and has that key",
+        None => "import it into the wallet again",
+    };
     let fix = format!(
-        "It will fail at its next restart or protocol change, because no default remote signer \
-         answers for that key either. Remove any retired key from its command line and restart it; \
-         see {}. If your baker still needs the key, import it into the wallet again.",
+        "It will fail at its next restart or protocol change. Remove any retired key from its \
+         command line and restart it; see {}. If it still needs the key, run `quorate connect` for \
+         a key that is in Quorate. For any other, {remedy}.",
         where_keys_are_listed()
     );
     Some(Finding::new(LocalCode::BakerNamesUnknownKey, Severity::Soon, diagnosis).with_fix(fix))

@@ -13,8 +13,9 @@ use super::report::Report;
 use super::signers::with_stop_command;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::inventory::HostInventory;
+use crate::local::octez::Program;
 use crate::local::old_signer::{active_signers, stored_keys};
-use crate::local::signer_address::SignerAddress;
+use crate::local::signer_socket::SignerSocket;
 use crate::local::wallets::SigningMethod;
 
 const CONDITION: &str = "you need it for voting, staking, payouts or another baker";
@@ -33,7 +34,7 @@ pub(super) fn check_is_running(
     }
 
     for (key, uri) in keys_in_other_signers(inventory, client) {
-        let Some(address) = SignerAddress::from_uri(uri) else {
+        let Some(address) = SignerSocket::from_uri(uri) else {
             continue;
         };
 
@@ -73,9 +74,10 @@ pub(super) fn check_is_replaced(
     }
 
     for key in keys_in_other_signers(inventory, client).into_keys() {
-        let is_named = client.named_keys().contains(&key);
-        if is_named {
-            report.add(still_named(key));
+        // An alias stores its public key, so only a baker without one needs the signer to start.
+        if !client.can_sign_with(key) {
+            report.add(still_named(client, key));
+            continue;
         }
 
         let excluded = [];
@@ -84,12 +86,10 @@ pub(super) fn check_is_replaced(
 
         // We can't see whether a signer on another host is still on, so this can't be a to-do.
         let Some(signer) = signer else {
-            if !is_named {
-                report.note(format!(
-                    "Your baker's active keys are all in Quorate, so the old signer of {key} can be \
-                     off, unless {CONDITION}."
-                ));
-            }
+            report.note(format!(
+                "Your baker's active keys are all in Quorate, so the old signer of {key} can be \
+                 off, unless {CONDITION}."
+            ));
             continue;
         };
 
@@ -108,13 +108,18 @@ pub(super) fn check_is_replaced(
     }
 }
 
-fn still_named(key: PublicKeyHash) -> Finding {
+fn still_named(client: &WalletClient<'_>, key: PublicKeyHash) -> Finding {
+    let name = match client.aliases.iter().find(|alias| alias.key == key) {
+        Some(alias) => format!("{key} ({:?})", alias.name),
+        None => key.to_string(),
+    };
+
     let diagnosis = format!(
         "Quorate has taken over, so the old signer of {key} can be turned off once your baker no \
          longer names that key"
     );
     let fix = format!(
-        "Take {key} off your baker's command line, unless it bakes for another delegate; see {}. \
+        "Take {name} off your baker's command line, unless it bakes for another delegate; see {}. \
          Keep the key itself, which may be your manager key. Then turn off its signer, unless \
          {CONDITION}. Finally, restart your baker, and run `quorate check` again.",
         where_keys_are_listed()
@@ -135,20 +140,19 @@ fn keys_in_other_signers<'a>(
         if let SigningMethod::Remote(uri) = &alias.signing_method
             && !connections().any(|connection| connection.frontend().serves(alias))
         {
-            keys.entry(alias.key).or_insert(uri.as_str());
+            // The scheme `remote:` stands for the default remote signer.
+            let default = client
+                .running_bakers()
+                .find_map(Program::default_signer_url);
+            let uri = default
+                .filter(|_| uri.starts_with("remote:"))
+                .unwrap_or(uri);
+            keys.entry(alias.key).or_insert(uri);
         }
     }
 
-    // A baker can also name a key that only its default remote signer knows.
     for baker in client.running_bakers() {
-        if let Ok(settings) = &baker.settings
-            && let Some(signer) = &settings.remote_signer
-        {
-            let named = client.keys_named_by(baker).into_iter();
-            for key in named.filter(|key| !client.can_sign_with(*key)) {
-                keys.insert(key, signer.url.as_str());
-            }
-        }
+        keys.extend(client.keys_in_default_signer(baker));
     }
 
     keys.retain(|key, _| !connections().any(|connection| connection.record.keys.contains(key)));

@@ -13,12 +13,12 @@ use super::octez::Program;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where a remote signer listens. Unlike its URI, this can't contain a password.
-pub(crate) enum SignerAddress {
+pub(crate) enum SignerSocket {
     Tcp(String),
     Unix(String),
 }
 
-impl SignerAddress {
+impl SignerSocket {
     /// Returns `None` for a URI without an address, such as that of a Ledger.
     pub(crate) fn from_uri(uri: &str) -> Option<Self> {
         let url = Url::parse(uri).ok()?;
@@ -52,7 +52,7 @@ impl SignerAddress {
     }
 }
 
-impl fmt::Display for SignerAddress {
+impl fmt::Display for SignerSocket {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::Tcp(text) | Self::Unix(text)) = self;
         out.write_str(text)
@@ -79,11 +79,11 @@ mod tests {
             format!("tcp://{address}"),
             format!("unix:{}?pkh=tz1", socket.display()),
         ]
-        .map(|uri| SignerAddress::from_uri(&uri).unwrap());
+        .map(|uri| SignerSocket::from_uri(&uri).unwrap());
         assert_eq!(signers[0].to_string(), address.to_string());
-        assert!(!signers.iter().any(SignerAddress::is_down));
+        assert!(!signers.iter().any(SignerSocket::is_down));
 
         drop((unix, tcp));
-        assert!(signers.iter().all(SignerAddress::is_down));
+        assert!(signers.iter().all(SignerSocket::is_down));
     }
 }
