@@ -364,6 +364,12 @@ impl<'a> WalletClient<'a> {
         names
     }
 
+    /// Returns how a command line would name a key: by its alias, or else by its address.
+    pub(crate) fn name_of(&self, key: PublicKeyHash) -> String {
+        let known = self.aliases.iter().find(|alias| alias.key == key);
+        known.map_or_else(|| key.to_string(), |alias| alias.name.clone())
+    }
+
     /// Resolves an alias or an address.
     fn find_key(&self, name: &str) -> Option<PublicKeyHash> {
         let alias = self.aliases.iter().find(|alias| alias.name == name);

@@ -10,9 +10,10 @@ use super::{key, local_entry, prepare_keys};
 
 const SETTINGS: &str = "/etc/octez/instances/main/node.env";
 
+/// Resets systemd's limit on starts, which this many restarts would exceed.
 fn restart_baker_with(host: &BakerHost, keys: &str) {
     host.paste(&format!(
-        "echo OCTEZ_BAKER_DELEGATES_ARGS={keys} >>{SETTINGS}; systemctl restart $BAKER"
+        "echo OCTEZ_BAKER_DELEGATES_ARGS={keys} >>{SETTINGS}; systemctl reset-failed; systemctl restart $BAKER"
     ));
 }
 
@@ -68,6 +69,18 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     host.check_fails_with("current_signer_down", &[&old]);
 
     start_signer(&host);
+    // In this cluster, only a watch-only alias can link the baker to its delegate.
+    let client = "runuser -u $BAKER_USER -- $CLIENT --base-dir $WALLET";
+    host.paste(&format!(
+        "{client} import public key old unencrypted:{}",
+        baker.public_key()
+    ));
+    restart_baker_with(&host, &format!("{consensus} {companion}"));
+    assert!(host.attest(0).contains("lost"));
+    assert_contains_all(&host.check(), &["omits old, which is still active"]);
+    host.paste(&format!("{client} forget address old --force"));
+
+    restart_baker_with(&host, &format!("{old} {consensus} {companion}"));
     host.paste(&format!("echo {consensus} {companion} >/chain/keys"));
     assert_eq!(host.attest(50), "552 quorate");
     assert_contains_all(

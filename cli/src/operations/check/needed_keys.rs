@@ -79,11 +79,12 @@ fn check_command_line(
 
     // Another host may be baking with the current keys, so this doesn't fail the check.
     for key in &client.keys_elsewhere {
-        if key.pending.is_none() && client.can_sign_with(key.hash) && !named.contains(&key.hash) {
+        let is_usable = client.can_sign_with(key.hash) || baker.default_signer_url().is_some();
+        if key.pending.is_none() && is_usable && !named.contains(&key.hash) {
             let diagnosis = format!(
                 "The command line of {} omits {}, which is still active",
                 baker.name(),
-                client.alias_for(key.hash)
+                client.name_of(key.hash)
             );
             let finding = Finding::new(LocalCode::BakerLacksKey, Severity::Later, diagnosis);
             report.add(finding.with_fix(add_aliases_advice()).advisory());

@@ -109,17 +109,13 @@ pub(super) fn check_is_replaced(
 }
 
 fn still_named(client: &WalletClient<'_>, key: PublicKeyHash) -> Finding {
-    let name = match client.aliases.iter().find(|alias| alias.key == key) {
-        Some(alias) => format!("{key} ({:?})", alias.name),
-        None => key.to_string(),
-    };
-
+    let name = client.name_of(key);
     let diagnosis = format!(
         "Quorate has taken over, so the old signer of {key} can be turned off once your baker no \
          longer names that key"
     );
     let fix = format!(
-        "Take {name} off your baker's command line, unless it bakes for another delegate; see {}. \
+        "Take {name} off your baker's command line, unless another delegate uses that key; see {}. \
          Keep the key itself, which may be your manager key. Then turn off its signer, unless \
          {CONDITION}. Finally, restart your baker, and run `quorate check` again.",
         where_keys_are_listed()
