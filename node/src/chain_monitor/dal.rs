@@ -27,7 +27,7 @@ pub(super) async fn refresh(
         Some((known, _)) => known,
         None => match previous_cycle(node, head, baker).await {
             Ok(previous) => previous,
-            // Try again, unless this cycle has already answered the question.
+            // Retry at the next reading, unless this cycle shows that the baker uses the DAL.
             Err(error) if error.may_be_transient() && slots.attested == 0 => return,
             Err(_) => DalParticipation::default(),
         },

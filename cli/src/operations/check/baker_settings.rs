@@ -61,8 +61,8 @@ fn remote_signer_elsewhere(
     Some(
         Finding::new(LocalCode::DefaultRemoteSigner, severity, diagnosis).with_fix(format!(
             "For every authenticated request, Octez asks that signer about each alias that has no \
-         secret key. Once its host is off, that takes longer than a block. Remove {}, and restart \
-         the baker. If another key still needs that signer, first import it with its full URL.",
+         secret key. Once its host is off, that takes longer than a block. If your baker still uses a \
+         key in that signer, first import it with its full URL. Remove {}, and restart the baker.",
             signer.source
         )),
     )

@@ -74,7 +74,7 @@ pub(super) fn check_is_replaced(
     }
 
     for key in keys_in_other_signers(inventory, client).into_keys() {
-        // An alias stores its public key, so only a baker without one needs the signer to start.
+        // The baker needs the signer at startup only for a key that its wallet lacks.
         if !client.can_sign_with(key) {
             report.add(still_named(client, key));
             continue;
