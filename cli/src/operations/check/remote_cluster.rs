@@ -103,6 +103,17 @@ mod tests {
     }
 
     #[test]
+    fn a_dal_stall_has_its_own_advice_and_passes_the_check() {
+        let mut problem = Problem::new(Code::Missed, Severity::Soon, "A stall");
+        problem.is_advisory = true;
+
+        let mut report = Report::default();
+        add_problem(&mut report, problem, Strictness::Strict);
+        report.outcome().unwrap();
+        assert_eq!(report.to_json()["findings"][0]["next"], DAL_ADVICE);
+    }
+
+    #[test]
     fn missed_attestations_fail_the_check_before_they_trigger_an_alert() {
         for (code, fails) in [
             (Code::BakerSilent, true),
