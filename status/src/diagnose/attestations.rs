@@ -128,7 +128,14 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     }
 
     let diagnosis = format!("{} has recently missed {misses} attestations", key.hash);
-    Some(Problem::new(Code::Missed, severity, diagnosis).with_fix(advice_for_misses(facts, key)))
+    let advice = advice_while_waiting(facts, key)
+        .unwrap_or_else(|| advice_for_misses(facts, key).to_owned());
+    Some(Problem::new(Code::Missed, severity, diagnosis).with_fix(advice))
+}
+
+/// A key that may not sign yet isn't the baker's fault, and the reason could be another signer.
+fn advice_while_waiting(facts: &Facts, key: &KeyFacts) -> Option<String> {
+    activation_notice(facts, key).map(|notice| format!("The key {notice}."))
 }
 
 /// Returns whether octez-node has recently reported the count of misses.
@@ -262,8 +269,8 @@ pub(crate) fn has_recent_miss_check(key: &KeyFacts) -> bool {
 /// arriving and being turned down.
 fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
     let problem = Problem::new(Code::BakerSilent, severity, describe_attestation_gap(key));
-    if let Some(notice) = activation_notice(facts, key) {
-        return problem.with_fix(format!("The key {notice}."));
+    if let Some(advice) = advice_while_waiting(facts, key) {
+        return problem.with_fix(advice);
     }
     if let Some(requests) = rejections_since_attesting(facts, key).next() {
         return problem.with_fix(format!("A request was not signed {}", requests.last));

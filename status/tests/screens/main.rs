@@ -137,6 +137,13 @@ fn a_silent_baker_is_listed_before_an_unreachable_node() {
 }
 
 #[test]
+fn the_misses_of_an_outage_do_not_hide_the_signer_that_took_over() {
+    let status = Status::new(facts("paused after a gap with misses"));
+    let advice = status.not_baking.unwrap();
+    assert!(advice.contains("stop that signer now"), "{advice}");
+}
+
+#[test]
 fn green_has_no_problem_that_costs_rewards() {
     for (name, _) in SITUATIONS {
         let status = Status::new(facts(name));

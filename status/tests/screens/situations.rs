@@ -44,6 +44,16 @@ fn other_signer(facts: &mut Facts) {
     refuse(facts, Reason::Disabled, 30, "run `quorate key enable`");
 }
 
+fn pause_after_gap(facts: &mut Facts) {
+    let suspected = status::SuspectedSigner {
+        attested_level: level(HEAD - 1),
+        first_level: level(HEAD + 30),
+    };
+    let key = the_key(facts);
+    key.first_level = Some(suspected.first_level);
+    facts.nodes[1].facts.diagnostics.suspected_signers = [(key.hash, suspected)].into();
+}
+
 fn set_delegate_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
     let keys = keys.iter().map(|&(number, pending)| DelegateKey {
         hash: hash(number),
@@ -502,14 +512,10 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         key.last_miss_age_s = Some(5);
         key.first_level = Some(level(HEAD + 20));
     }),
-    ("paused after a gap", |facts| {
-        let suspected = status::SuspectedSigner {
-            attested_level: level(HEAD - 1),
-            first_level: level(HEAD + 30),
-        };
-        let key = the_key(facts);
-        key.first_level = Some(suspected.first_level);
-        facts.nodes[1].facts.diagnostics.suspected_signers = [(key.hash, suspected)].into();
+    ("paused after a gap", pause_after_gap),
+    ("paused after a gap with misses", |facts| {
+        pause_after_gap(facts);
+        the_key(facts).miss_streak = 50;
     }),
     ("dead DAL node", |facts| {
         the_key(facts).is_dal_stalled = true

@@ -229,6 +229,9 @@ async fn redundant_bakers_lose_no_level_when_they_return_at_different_times_r24(
     let [first, second] = Baker::pair_for(&bakery.world, &bakery.key);
     Baker::authorize(&bakery.world, &[&first, &second]).await;
 
+    let generation = bakery.policy().await.generation;
+    let expected = bakery.chain.requests(BLOCK_RPC) + 10;
+
     // The second baker's own gap ends with the first baker's attestations.
     for (baker, level) in [(&first, 150), (&first, 151), (&second, 152), (&second, 153)] {
         bakery.chain.facts().level = level;
@@ -239,6 +242,11 @@ async fn redundant_bakers_lose_no_level_when_they_return_at_different_times_r24(
         playbook.attest_elsewhere(level, 0);
         bakery.wait_for_mempool_polls().await;
     }
+
+    let has_read = || async { bakery.chain.requests(BLOCK_RPC) >= expected };
+    wait_for("the lookup", PATIENCE, has_read).await.unwrap();
+    bakery.wait_for_mempool_polls().await;
+    assert_eq!(bakery.policy().await.generation, generation);
 }
 
 #[tokio::test]

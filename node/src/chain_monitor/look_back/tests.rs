@@ -44,6 +44,26 @@ async fn a_block_is_wanted_until_it_has_been_read_or_its_lookup_has_expired() {
     }
 }
 
+#[test]
+fn one_block_serves_all_keys_and_counts_only_against_those_that_it_names() {
+    let keys = [(); 2].map(|()| SecretKey::generate(Curve::Ed25519).unwrap());
+    let [attesting, quiet] = keys.map(|secret| secret.public_key().hash());
+    let gap = Gap {
+        resumed_at: Level::new(100).unwrap(),
+    };
+    let level = Level::new(99).unwrap();
+
+    let mut lookups = Lookups::default();
+    lookups.add_new([(attesting, gap), (quiet, gap)].into_iter());
+    lookups.record(level, &[attesting].into());
+
+    let results = lookups
+        .recent
+        .iter()
+        .map(|lookup| (lookup.unread_levels.len(), lookup.attested_level));
+    assert_eq!(Vec::from_iter(results), [(9, Some(level)), (9, None)]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_edit_that_an_operator_overtakes_is_judged_again_r24() {
     let nodes = bootstrapped(&Arc::default()).await;
