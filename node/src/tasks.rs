@@ -3,8 +3,8 @@
 //! Tokio only keeps a panic for whoever joins the task, and nobody joins a loop that should run
 //! forever. A bug could therefore turn a safeguard off without anyone noticing.
 //!
-//! **Invariant:** every task that outlives a request or a connection belongs to a [`Tasks`].
-//! `tests/tidy/tasks.rs` lists the modules that can spawn in any other way.
+//! **Invariant:** every task of this crate that outlives a request or a connection belongs to a
+//! [`Tasks`]. `tests/tidy/tasks.rs` lists the modules that can spawn in any other way.
 
 use std::fmt;
 use std::future::pending;

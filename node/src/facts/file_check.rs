@@ -18,6 +18,7 @@ use super::Observer;
 use crate::config::Config;
 use crate::exit::ExitError;
 use crate::keys::threshold_keys::ThresholdKeys;
+use crate::tasks::propagate_panic;
 
 const MINUTES_PER_HOUR: u32 = 60;
 const MINUTES_PER_DAY: u32 = 24 * MINUTES_PER_HOUR;
@@ -65,7 +66,7 @@ impl Observer {
             observer.publish(fault);
             is_intact
         });
-        check.await.unwrap_or(false)
+        propagate_panic(check.await).unwrap_or(false)
     }
 
     /// Waits for as long as the check takes, because a thread that hangs in a read can't be stopped.
@@ -88,7 +89,7 @@ impl Observer {
                 check.await
             }
         };
-        result.unwrap_or(Some(unfinished))
+        propagate_panic(result).unwrap_or(Some(unfinished))
     }
 
     fn publish(&self, fault: Option<Fault>) {
