@@ -144,7 +144,7 @@ groups:
       - alert: QuorateMissesAttestations
         # Requires `octez_node` in node.toml. The delay lets more specific alerts fire first, and
         # they suppress this one for an hour. It is only a ticket, because a short reboot reaches
-        # its threshold. A costly rate of misses pages through QuorateUrgentProblem.
+        # its threshold. A sustained run of misses pages through QuorateUrgentProblem.
         expr: |
           sum by (job, key) (increase(quorate_missed_attestations_total[1h])) > 30
             and sum by (job, key) (increase(quorate_missed_attestations_total[5m])) > 0

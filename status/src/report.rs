@@ -283,7 +283,10 @@ fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
         (false, Some(notice)) => return notice,
         (false, None) => {}
     }
-    if (key.delegate.is_some() || key.is_presumed_retired) && !key.is_expected_to_bake() {
+    if key.is_presumed_retired {
+        return format!("presumed retired; {counts}");
+    }
+    if key.delegate.is_some() && !key.is_expected_to_bake() {
         return format!("not the baker's active key; {counts}");
     }
     format!("{counts}{}", bakers::summary(key))
