@@ -87,7 +87,7 @@ pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
     // A `server` line has no fingerprint. Leave it out, so that an unchanged entry equals the one
     // parsed from the file and causes no reload.
     Node {
-        signer: best_address(&node.signer, last_known).await,
+        signer: best_address(node, last_known).await,
         fingerprint: None,
         ..node.clone()
     }
@@ -121,8 +121,9 @@ pub(crate) async fn configure(config: &HaproxyConfig, servers: &[Node]) -> Hapro
     config
 }
 
-/// Picks one of a name's addresses. Preferring the last known one avoids needless reloads.
-async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
+/// Picks one of a node's addresses. Preferring the last known one avoids needless reloads.
+async fn best_address(node: &Node, last_known: Option<&Address>) -> Address {
+    let name = &node.signer;
     let last_ip = last_known.and_then(Address::ip);
     let mut addresses = resolve(name).await;
     addresses.sort_by_key(|address| (Some(address.ip()) != last_ip, address.is_ipv6(), *address));
@@ -136,7 +137,9 @@ async fn best_address(name: &Address, last_known: Option<&Address>) -> Address {
 
     if candidates.len() > 1 {
         for address in &candidates {
-            if accepts(&[*address]).await {
+            // The signer's port isn't enough, because our own load balancer listens on it too.
+            let ops = SocketAddr::new(address.ip(), node.ops_port);
+            if accepts(&[*address]).await && accepts(&[ops]).await {
                 return (*address).into();
             }
         }
@@ -184,19 +187,31 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_keeps_its_working_address_until_the_resolved_one_works() {
-        let old_node = TcpListener::bind("127.0.0.2:0").unwrap();
-        let old = Address::from(old_node.local_addr().unwrap());
-        let at = |host| format!("{host}:{}", old.port()).parse::<Address>().unwrap();
-        let (name, new) = (at("localhost"), at("127.0.0.1"));
+        let old_node = [(); 2].map(|()| TcpListener::bind("127.0.0.2:0").unwrap());
+        let [signer_port, ops_port] = old_node
+            .each_ref()
+            .map(|listener| listener.local_addr().unwrap().port());
+        let at = |host| Node {
+            name: "n1".parse().unwrap(),
+            signer: format!("{host}:{signer_port}").parse().unwrap(),
+            ops_port,
+            fingerprint: None,
+        };
+        let (named, old, new) = (at("localhost"), at("127.0.0.2"), at("127.0.0.1"));
+        let current = [old.clone()];
 
-        assert_eq!(best_address(&name, Some(&old)).await, old);
+        assert_eq!(server_for(&named, &current).await, old);
         // An IP address in the node list can't be a wrong answer.
-        assert_eq!(best_address(&new, Some(&old)).await, new);
+        assert_eq!(server_for(&new, &current).await, new);
 
-        let new_node = TcpListener::bind(new.to_string()).unwrap();
-        assert_eq!(best_address(&name, Some(&old)).await, new);
+        // A filtering resolver points at this host, where the load balancer has the signer's port.
+        let new_signer = TcpListener::bind(("127.0.0.1", signer_port)).unwrap();
+        assert_eq!(server_for(&named, &current).await, old);
 
-        drop((old_node, new_node));
-        assert_eq!(best_address(&name, Some(&old)).await, new);
+        let new_ops = TcpListener::bind(("127.0.0.1", ops_port)).unwrap();
+        assert_eq!(server_for(&named, &current).await, new);
+
+        drop((old_node, new_signer, new_ops));
+        assert_eq!(server_for(&named, &current).await, new);
     }
 }
