@@ -89,7 +89,7 @@ by_hand() {
 	# The oldest packages that can be upgraded leave the baker to the operator.
 	[ -z "$newer" ] || return 0
 	start_chain
-	on baker '. /chain/way; systemctl restart $BAKER'
+	on baker '. /chain/way; timeout 120 systemctl restart $BAKER'
 	eventually baker 'grep -q " quorate$" /chain/baked'
 	reboot_and_stop_baker
 }

@@ -85,7 +85,11 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     assert_eq!(host.attest(50), "552 quorate");
     assert_contains_all(
         &host.check(),
-        &["can be turned off", &format!("Take {old} off")],
+        &[
+            "can be turned off",
+            &format!("Take {old} off"),
+            "no longer depends on",
+        ],
     );
 
     stop_signer(&host);

@@ -177,6 +177,19 @@ async fn a_baker_in_a_container_is_connected_only_once_it_signs() {
     let output = host.paste("quorate connect");
     assert_contains_all(&output, &["Connected: the cluster signed"]);
 
+    // The address of a default remote signer means something else outside the container.
+    let client = "octez-client --base-dir /srv/volume";
+    host.paste(&format!(
+        "{client} gen keys other --unencrypted &&
+        OTHER=$({client} show address other | sed -n 's/Hash: //p') &&
+        echo exec octez-baker -d /mnt -R unix:/run/signer run remotely baker $OTHER >/entrypoint &&
+        systemctl restart engine"
+    ));
+    assert_eq!(host.attest(1), "504 quorate");
+    host.paste(&format!("{client} forget address other --force"));
+    let output = host.paste("quorate check || true");
+    assert_contains_all(&output, &["Not checked: whether", "can restart"]);
+
     // As with a compose file that imports the secret key at every start.
     host.paste("systemctl stop engine; cp /srv/volume/before-quorate-1/secret_keys /srv/volume");
     host.check_fails_with("wallet_bypasses", &["/srv/volume ", &hash]);

@@ -12,6 +12,7 @@ use crate::baker_host::frontend::Frontend;
 use crate::local::http::get;
 use crate::local::network::is_own;
 use crate::local::octez::{Program, Settings};
+use crate::local::signer_socket::SignerSocket;
 use crate::local::wallets::SigningMethod;
 
 pub(super) async fn check(report: &mut Report, client: &WalletClient<'_>, frontend: &Frontend) {
@@ -38,6 +39,20 @@ pub(super) async fn check(report: &mut Report, client: &WalletClient<'_>, fronte
 
     for baker in client.running_bakers() {
         report.extend(names_unknown_keys(client, baker, frontend).await);
+        note_unprobed_signer(report, client, baker);
+    }
+}
+
+/// Admits that we can't probe the signer that a baker in a container needs in order to start.
+fn note_unprobed_signer(report: &mut Report, client: &WalletClient<'_>, baker: &Program) {
+    for (key, url) in client.keys_in_default_signer(baker) {
+        if !SignerSocket::from_uri(url).is_some_and(|signer| signer.is_shared_with(baker)) {
+            report.note(format!(
+                "Not checked: whether {} can restart, which needs its default remote signer for \
+                 {key}.",
+                baker.name()
+            ));
+        }
     }
 }
 

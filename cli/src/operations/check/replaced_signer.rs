@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use status::phrasing::join_with_and;
-use status::{Phase, Severity};
+use status::{Phase, Severity, manual};
 use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
@@ -101,7 +101,7 @@ pub(super) fn check_is_replaced(
         let keys = join_with_and(stored_keys(signer).unwrap_or_default());
         let advice = format!(
             "It holds {keys}. Keep its files, which may contain your manager key. Once it is off, \
-             restart your baker, and run `quorate check` again. Stop it unless {CONDITION}"
+             restart your baker, and run `quorate check` again. Stop the signer unless {CONDITION}"
         );
         let finding = Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis);
         report.add(with_stop_command(finding, Some(signer), &advice));
@@ -116,9 +116,11 @@ fn still_named(client: &WalletClient<'_>, key: PublicKeyHash) -> Finding {
     );
     let fix = format!(
         "Take {name} off your baker's command line, unless another delegate uses that key; see {}. \
-         Keep the key itself, which may be your manager key. Then turn off its signer, unless \
-         {CONDITION}. Finally, restart your baker, and run `quorate check` again.",
-        where_keys_are_listed()
+         Keep the key itself, which may be your manager key. Once the baker's unit no longer \
+         depends on the signer (see {}), turn that signer off, unless {CONDITION}. Finally, restart \
+         your baker, and run `quorate check` again.",
+        where_keys_are_listed(),
+        manual::section("install", "Retire the old signer")
     );
     Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis).with_fix(fix)
 }
