@@ -36,13 +36,14 @@ pub use self::delegate::{diagnose_registered_keys, voting_command};
 pub use self::losses::DAL_ADVICE;
 pub use self::nodes::unknown_members_fix;
 pub use self::registration::diagnose_unused_companion;
-use crate::{Code, Facts, OldNode, Problem, Severity, Topic, Verdict};
+use crate::indexed_facts::IndexedFacts;
+use crate::{Code, OldNode, Problem, Severity, Topic, Verdict};
 
 /// Returns all problems, most serious first.
 ///
 /// Other signers come first, because a slashing risk matters in any state of the cluster, and the
 /// usual advice for the keys that they have `explained` would be to enable them again.
-pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
+pub(crate) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     // A node has no ID until it is in a cluster.
     if facts.me.is_none() {
         let mut problems = vec![lifecycle::no_cluster(facts)];
@@ -57,7 +58,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
         .values()
         .filter_map(|key| other_signers::diagnose(facts, key))
         .collect();
-    let explained: Vec<_> = problems.iter().filter_map(|problem| problem.key).collect();
+    let explained: BTreeSet<_> = problems.iter().filter_map(|problem| problem.key).collect();
 
     let rivals = facts
         .rivals
@@ -113,7 +114,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
 }
 
 /// Diagnoses the cluster from a node that isn't joining, starting, stopping or removed.
-fn diagnose_running_cluster(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
+fn diagnose_running_cluster(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>) -> Vec<Problem> {
     let mut problems = nodes::diagnose(facts);
 
     // Without a leader, all keys and bakers would appear to have stopped.

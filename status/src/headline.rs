@@ -19,8 +19,9 @@ use crate::diagnose::attestations::{
     has_resumed, is_overdue,
 };
 use crate::diagnose::registration::is_unregistered;
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{capitalize, duration};
-use crate::{Code, Facts, KeyFacts, Problem, Severity};
+use crate::{Code, KeyFacts, Problem, Severity};
 
 const SIGNING: &str = "Quorate is signing";
 const NOT_YET: &str = "Quorate is not signing yet";
@@ -79,7 +80,7 @@ impl Headline {
     /// *stale* node, which has stopped applying entries, then declines to judge, because its
     /// outdated state would make every key look idle. Only after that does the keys' activity
     /// decide.
-    pub(crate) fn diagnose(facts: &Facts, problems: &[Problem]) -> Self {
+    pub(crate) fn diagnose(facts: &IndexedFacts<'_>, problems: &[Problem]) -> Self {
         let evidence = Evidence {
             facts,
             keys: facts
@@ -186,7 +187,7 @@ impl fmt::Display for Headline {
 }
 
 struct Evidence<'a> {
-    facts: &'a Facts,
+    facts: &'a IndexedFacts<'a>,
     /// The enabled keys.
     keys: Vec<(&'a KeyFacts, Activity)>,
 }

@@ -10,6 +10,7 @@ mod alerting;
 mod diagnose;
 mod facts;
 mod headline;
+mod indexed_facts;
 mod labels;
 pub mod manual;
 mod migration;

@@ -11,6 +11,7 @@ use rules::NodeId;
 use tezos::PublicKeyHash;
 
 use crate::diagnose::diagnose;
+use crate::indexed_facts::IndexedFacts;
 use crate::{Code, Problem, Severity, Status, Topic};
 
 const LINES_MAX: usize = 12;
@@ -51,7 +52,7 @@ impl ProblemLog {
 
         let current = by_identity(status.problems());
         // The status lists only a few problems of each kind.
-        let unabridged = LazyCell::new(|| by_identity(diagnose(&status.facts)));
+        let unabridged = LazyCell::new(|| by_identity(diagnose(&IndexedFacts::new(&status.facts))));
         let mut changes = Vec::new();
 
         // A node that can't judge the cluster omits most problems, although they may not be over.

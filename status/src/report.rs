@@ -12,6 +12,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::registration::is_unregistered;
 use crate::diagnose::{activation, activation_notice, bakers, diagnose, load_balancers};
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::count_noun;
 use crate::{
     Activation, Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason,
@@ -45,7 +46,8 @@ pub struct Status {
 impl Status {
     /// Diagnoses the facts.
     pub fn new(facts: Facts) -> Self {
-        let diagnosed = diagnose(&facts);
+        let indexed = IndexedFacts::new(&facts);
+        let diagnosed = diagnose(&indexed);
 
         let mut urgent_by_key = BTreeMap::new();
         for problem in diagnosed.iter().filter(|problem| problem.stops_baking()) {
@@ -56,7 +58,7 @@ impl Status {
         let keys = facts
             .enrolled
             .values()
-            .map(|key| KeyCycleStats::new(&facts, key, urgent_by_key.get(&key.hash).copied()))
+            .map(|key| KeyCycleStats::new(&indexed, key, urgent_by_key.get(&key.hash).copied()))
             .collect();
 
         let problems = collapse_similar(&diagnosed);
@@ -66,7 +68,7 @@ impl Status {
                 .filter(|problem| problem.is_warning_or_worse())
                 .map(Problem::to_string)
                 .collect(),
-            signing: Headline::diagnose(&facts, &problems),
+            signing: Headline::diagnose(&indexed, &problems),
             not_baking: problems
                 .first()
                 .filter(|problem| problem.stops_baking())
@@ -237,7 +239,7 @@ pub struct KeyCycleStats {
 }
 
 impl KeyCycleStats {
-    fn new(facts: &Facts, key: &KeyFacts, problem: Option<&Problem>) -> Self {
+    fn new(facts: &IndexedFacts<'_>, key: &KeyFacts, problem: Option<&Problem>) -> Self {
         Self {
             key: key.hash,
             text: describe_key(facts, key),
@@ -260,7 +262,7 @@ fn reason_for_stop(key: &KeyFacts) -> Option<&OtherSignerProof> {
     (!key.enabled).then_some(proof)
 }
 
-fn describe_key(facts: &Facts, key: &KeyFacts) -> String {
+fn describe_key(facts: &IndexedFacts<'_>, key: &KeyFacts) -> String {
     if let Some(proof) = reason_for_stop(key) {
         let evidence = if proof.shown_by.is_some() {
             "signature"

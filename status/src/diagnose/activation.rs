@@ -6,6 +6,7 @@
 use rules::state::Chains;
 use tezos::{Kind, Level};
 
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{count_noun, duration};
 use crate::{Activation, BLOCK_TIME_S, Facts, KeyFacts, Reason};
 
@@ -18,7 +19,7 @@ const SUSPICIOUS_LEVELS: u32 = 200;
 const ASSUMED_WAIT_MINUTES: u64 = 5;
 
 /// Says when a key will start signing, as a phrase that follows the key's name.
-pub(crate) fn activation_notice(facts: &Facts, key: &KeyFacts) -> Option<String> {
+pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<String> {
     if !key.enabled {
         return None;
     }
@@ -78,7 +79,7 @@ fn attested_elsewhere(facts: &Facts, key: &KeyFacts) -> Option<Level> {
 }
 
 /// Returns when a key becomes active, if it is pending.
-pub(crate) fn activation(facts: &Facts, key: &KeyFacts) -> Option<Activation> {
+pub(crate) fn activation(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Activation> {
     let according_to = |source: &KeyFacts| {
         let delegate = source.delegate.as_ref()?;
         let cycle = delegate.activation_cycle(key.hash)?;
@@ -103,14 +104,13 @@ pub(crate) fn activation(facts: &Facts, key: &KeyFacts) -> Option<Activation> {
     // A companion key appears only in the delegate of another key. So does a new consensus key,
     // unless `node.toml` names its baker.
     facts
-        .enrolled
-        .values()
-        .filter(|other| other.chain == key.chain)
+        .chain_of(key)
+        .keys_listing(key.hash)
         .find_map(according_to)
 }
 
 /// Says when a pending key becomes active.
-pub(super) fn describe_activation(facts: &Facts, key: &KeyFacts) -> Option<String> {
+pub(super) fn describe_activation(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<String> {
     let cycle = activation(facts, key)?.cycle;
     let mut when = format!("in cycle {cycle}");
     if let Some((level, (head, _))) = key.activation_level.zip(key.head) {
@@ -122,19 +122,15 @@ pub(super) fn describe_activation(facts: &Facts, key: &KeyFacts) -> Option<Strin
 }
 
 /// Returns the best evidence of the chain's level, and its age in seconds.
-fn highest_level_seen(facts: &Facts, key: &KeyFacts) -> Option<(Level, u64)> {
+fn highest_level_seen(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<(Level, u64)> {
     // Besides the head from octez-node, we have the levels that any key has signed on this chain,
     // and those that the baker requested too early.
-    let signed = facts
-        .enrolled
-        .values()
-        .filter(|other| other.chain == key.chain)
-        .flat_map(|other| other.monitored_signatures().values().copied());
+    let signed = facts.chain_of(key).highest_signed;
     let requested_early = facts
         .rejections_for(key.hash)
         .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)
         .filter_map(|requests| Some((key.requested_level(requests)?, requests.last.age_s)));
 
     // These are `(level, age_s)` pairs, so the highest level wins, with its earliest sighting.
-    signed.chain(requested_early).chain(key.head).max()
+    requested_early.chain(signed).chain(key.head).max()
 }

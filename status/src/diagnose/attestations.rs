@@ -18,6 +18,7 @@ use tezos::{Kind, Level};
 
 use super::activation::activation_notice;
 use super::refusals::may_be_foreign;
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::duration;
 use crate::{
     Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Reason, RejectionStats, Severity,
@@ -63,7 +64,7 @@ impl Activity {
     /// Returns the first activity that applies. Reasons not to attest come first, because the
     /// delegate's misses then say nothing about this key. Misses come before the last signature,
     /// because a recent signature doesn't show that it reached the chain.
-    pub(crate) fn of(facts: &Facts, key: &KeyFacts) -> Self {
+    pub(crate) fn of(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Self {
         if !key.is_expected_to_bake() {
             return Self::Inactive;
         }
@@ -94,7 +95,7 @@ impl Activity {
 
 /// Reports a key that has stopped attesting, or else one that keeps missing some attestations.
 /// `miss_streak` counts the misses since the key last had a clean run.
-pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
         Activity::Stopped => true,
@@ -134,7 +135,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 }
 
 /// A key that may not sign yet isn't the baker's fault, and the reason could be another signer.
-fn advice_while_waiting(facts: &Facts, key: &KeyFacts) -> Option<String> {
+fn advice_while_waiting(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<String> {
     activation_notice(facts, key).map(|notice| format!("The key {notice}."))
 }
 
@@ -267,7 +268,7 @@ pub(crate) fn has_recent_miss_check(key: &KeyFacts) -> bool {
 
 /// Describes a stopped key. The advice blames the baker only after ruling out that its requests are
 /// arriving and being turned down.
-fn stopped(facts: &Facts, key: &KeyFacts, severity: Severity) -> Problem {
+fn stopped(facts: &IndexedFacts<'_>, key: &KeyFacts, severity: Severity) -> Problem {
     let problem = Problem::new(Code::BakerSilent, severity, describe_attestation_gap(key));
     if let Some(advice) = advice_while_waiting(facts, key) {
         return problem.with_fix(advice);

@@ -2,6 +2,8 @@
 //!
 //! The most serious severity sorts first, so the minimum is the worst.
 
+use std::collections::BTreeSet;
+
 use rules::state::KeyRole;
 use tezos::PublicKeyHash;
 
@@ -9,18 +11,19 @@ use super::activation::activation_notice;
 use super::{
     attestations, delegate, lockout, losses, migration, readiness, refusals, registration,
 };
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::finish_recovery_advice;
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
-pub(super) fn diagnose(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>) -> Vec<Problem> {
     let mut problems: Vec<_> = facts
         .enrolled
         .values()
         .filter_map(|key| unfinished_recovery(facts, key))
         .collect();
     let unfinished = problems.iter().filter_map(|problem| problem.key);
-    let explained: Vec<_> = unfinished.chain(explained.iter().copied()).collect();
+    let explained: BTreeSet<_> = unfinished.chain(explained.iter().copied()).collect();
 
     problems.extend(diagnose_others(facts, &explained));
     problems
@@ -47,7 +50,7 @@ fn unfinished_recovery(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     )
 }
 
-fn diagnose_others(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
+fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>) -> Vec<Problem> {
     if facts.enabled_keys().next().is_none() {
         return if explained.is_empty() {
             vec![no_enabled_key(facts)]
@@ -72,18 +75,18 @@ fn diagnose_others(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
         .flat_map(|key| delegate::diagnose_needed_keys(facts, key))
         .collect();
     needed.retain(|problem| problem.key.is_some_and(|key| !explained.contains(&key)));
-    let is_needed = |key| needed.iter().any(|problem| problem.key == Some(key));
+    let needed_keys: BTreeSet<_> = needed.iter().filter_map(|problem| problem.key).collect();
 
     let mut problems: Vec<_> = keys
         .iter()
-        .filter(|key| !is_needed(key.hash))
+        .filter(|key| !needed_keys.contains(&key.hash))
         .filter_map(|key| Some(root_cause(facts, key)?.with_key(key.hash)))
         .collect();
     // Requests for keys that aren't enrolled haven't been covered yet.
     for requests in facts.rejections() {
         let is_enrolled = requests.generation.is_some();
         if !is_enrolled
-            && !is_needed(requests.requested_key)
+            && !needed_keys.contains(&requests.requested_key)
             && !has_rival(facts, requests.requested_key)
         {
             problems.extend(refusals::diagnose(facts, requests));
@@ -97,10 +100,7 @@ fn diagnose_others(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
     if problems.is_empty() {
         problems.extend(never_requested(facts, &keys));
     }
-    problems.extend(
-        keys.iter()
-            .filter_map(|key| registration::diagnose(facts, key)),
-    );
+    problems.extend(registration::diagnose(facts, &keys));
     problems.extend(
         keys.iter()
             .filter_map(|key| refusals::spending_attempt(facts, key)),
@@ -121,7 +121,7 @@ fn diagnose_others(facts: &Facts, explained: &[PublicKeyHash]) -> Vec<Problem> {
 /// The checks go from cause to effect. A key that is disabled, unusable, deactivated or without its
 /// consensus key also shows up as refusals or missed attestations, so those come last. Between the
 /// two, the more severe wins, and a tie goes to the refusal because it explains the misses.
-fn root_cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+fn root_cause(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
     let refusal = facts
         .rejections_for(key.hash)
         .filter_map(|requests| refusals::diagnose(facts, requests))
@@ -191,7 +191,7 @@ fn no_enabled_key(facts: &Facts) -> Problem {
 }
 
 /// Reports a disabled key, unless it appears to have been retired or migrated on purpose.
-fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<Problem> {
+fn disabled_in_use(facts: &IndexedFacts<'_>, key: &KeyFacts, is_requested: bool) -> Option<Problem> {
     // Our advice is to enable the key, which risks double signing while another cluster claims it.
     if has_rival(facts, key.hash) {
         return None;
@@ -210,12 +210,19 @@ fn disabled_in_use(facts: &Facts, key: &KeyFacts, is_requested: bool) -> Option<
 }
 
 /// Returns whether the key's delegate has switched to another key.
-fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
+fn is_replaced(facts: &IndexedFacts<'_>, key: &KeyFacts) -> bool {
     let Some(delegate) = &key.delegate else {
         // We never learn the delegate of a companion key, and forget that of a disabled key when
         // all nodes restart. The enabled keys' delegates then show whether it is still needed.
-        let mut delegates = registration::delegates(facts, key)
-            .filter(|delegate| key.policy.role != KeyRole::Baker || delegate.address == key.hash)
+        if key.policy.role != KeyRole::Baker {
+            let chain = facts.chain_of(key);
+            return !chain.delegates.is_empty() && !chain.any_delegate_signs_with(key.hash);
+        }
+
+        let mut delegates = facts
+            .keys_of(key.hash)
+            .filter(|other| other.enabled && other.chain == key.chain)
+            .filter_map(|other| other.delegate.as_ref())
             .peekable();
         return delegates.peek().is_some()
             && delegates.all(|delegate| !delegate.signs_with(key.hash));
@@ -227,12 +234,8 @@ fn is_replaced(facts: &Facts, key: &KeyFacts) -> bool {
     // The chain monitor doesn't refresh a disabled key's delegate, so the key list may be outdated.
     // A later attestation by another of the delegate's keys also shows that it has switched.
     facts
-        .enrolled
-        .values()
+        .keys_of(delegate.address)
         .filter(|other| other.is_expected_to_bake())
-        .filter(|other| {
-            other.delegate.as_ref().map(|owner| owner.address) == Some(delegate.address)
-        })
         .filter_map(KeyFacts::last_attestation_age_s)
         .any(|age_s| Some(age_s) < key.last_signature_age_s())
 }
@@ -279,7 +282,7 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
 }
 
 /// Reports that no enabled key has ever signed, although none is waiting to become active.
-fn never_requested(facts: &Facts, keys: &[&KeyFacts]) -> Option<Problem> {
+fn never_requested(facts: &IndexedFacts<'_>, keys: &[&KeyFacts]) -> Option<Problem> {
     let are_unused = keys
         .iter()
         .filter(|key| key.enabled)

@@ -11,12 +11,13 @@ use super::activation::activation_notice;
 use super::attestations::{Activity, THREE_LEVELS_S, has_recent_miss_check};
 use super::migration;
 use super::refusals::{REPEATED, ROUNDING_S, has_expired, is_resolved};
+use crate::indexed_facts::IndexedFacts;
 use crate::{Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, RejectionStats, Severity};
 
 /// How long a companion key counts as in use after a signature.
 const IN_USE_S: u64 = 3600;
 
-pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
     let requests = facts
         .rejections_from_anyone()
         .filter(|requests| requests.requested_key == key.hash)
@@ -53,7 +54,7 @@ fn keep_failing_to_authenticate(facts: &Facts, requests: &RejectionStats) -> boo
         && !is_resolved(facts, requests)
 }
 
-fn is_corroborated(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> bool {
+fn is_corroborated(facts: &IndexedFacts<'_>, key: &KeyFacts, requests: &RejectionStats) -> bool {
     let activity = Activity::of(facts, key);
     let signature_age_s = key.last_signature_age_s();
 
@@ -76,7 +77,7 @@ fn is_corroborated(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> 
 }
 
 /// Returns whether the key's real baker had no reason to send these requests.
-fn had_nothing_to_sign(facts: &Facts, key: &KeyFacts, requests: &RejectionStats) -> bool {
+fn had_nothing_to_sign(facts: &IndexedFacts<'_>, key: &KeyFacts, requests: &RejectionStats) -> bool {
     if key.policy.role == KeyRole::Companion {
         return is_companion_idle(facts, key);
     }

@@ -5,6 +5,7 @@ use rules::state::KeyRole;
 
 use super::activation::{activation, describe_activation};
 use super::registration::is_unregistered;
+use crate::indexed_facts::IndexedFacts;
 use crate::{Code, Delegate, Facts, KeyFacts, Phase, Problem, Severity};
 
 /// The first half of the advice in [`Phase::Unknown`].
@@ -28,7 +29,7 @@ pub(super) fn phase(facts: &Facts, delegate: &Delegate) -> Phase {
     Phase::of(&ours, delegate.address, &delegate.keys)
 }
 
-pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Option<Problem> {
     // This problem describes the whole cluster, so no key may be baking for any delegate. And if
     // one has been stopped, advice to keep another signer running could be dangerous.
     let is_in_use = |key: &KeyFacts| {
@@ -56,7 +57,7 @@ pub(super) fn diagnose(facts: &Facts) -> Option<Problem> {
     }
 }
 
-fn pending(facts: &Facts) -> Option<Problem> {
+fn pending(facts: &IndexedFacts<'_>) -> Option<Problem> {
     let when = facts
         .enabled_keys()
         .filter(|key| key.policy.role != KeyRole::Companion)

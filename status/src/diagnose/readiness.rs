@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use super::activation::activation;
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::join_with_and;
-use crate::{Code, Facts, KeyFacts, Problem, Severity};
+use crate::{Code, KeyFacts, Problem, Severity};
 
 /// Returns one problem for each group of keys that become active together.
-pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for key in facts.enabled_keys().filter(|key| !key.is_baker_ready) {
         if let Some(activation) = activation(facts, key) {
@@ -24,7 +25,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         .collect()
 }
 
-fn not_ready(facts: &Facts, cycle: u32, keys: &[&KeyFacts]) -> Option<Problem> {
+fn not_ready(facts: &IndexedFacts<'_>, cycle: u32, keys: &[&KeyFacts]) -> Option<Problem> {
     let first = keys.first()?;
 
     // A Mainnet cycle lasts a day. If the current one is unknown, it could be the last.
