@@ -187,7 +187,7 @@ async fn measure_levels(args: &Args) -> Result<(), Error> {
     if trials == 0 {
         return Ok(());
     }
-    if let Some(missing) = network::NEEDS.iter().find_map(|need| need.missing()) {
+    if let Some(missing) = network::NEEDS_WITH_FUSE.iter().find_map(|need| need.missing()) {
         screen::note(&format!("not measuring through HAProxy: {missing}"));
         return Ok(());
     }

@@ -31,29 +31,25 @@ pub(super) const LEVELS_HEADER: &str = "\
 Milliseconds that one level of a tz4 baker waits for the signer, through HAProxy: median / longest.
 A level is lost after 4 s on a LAN, and otherwise after 5 s.
 
-| round trip | situation | lower bound | wait | lost | wait with 0.9.0's haproxy.cfg | lost |
-|---|---|---|---|---|---|---|";
+| round trip | situation | lower bound | wait | lost |
+|---|---|---|---|---|";
 
 /// Returns the row for one situation. `other` names another build.
 pub(super) fn situation(round_trip: u64, situation: &Situation, other: &str) -> String {
-    let mut row = format!(
-        "| {round_trip} | {} | {:.1} |",
+    let levels = &situation.levels;
+    let waits: Vec<_> = levels.iter().map(|level| level.waited).collect();
+    let lost = levels
+        .iter()
+        .filter(|level| level.is_lost(budget(round_trip)))
+        .count();
+
+    format!(
+        "| {round_trip} | {} | {:.1} | {} | {lost} of {} | {other}",
         situation.name,
-        situation.lower_bound.as_secs_f64() * 1_000.0
-    );
-    for levels in situation.levels.values() {
-        let waits: Vec<_> = levels.iter().map(|level| level.waited).collect();
-        let lost = levels
-            .iter()
-            .filter(|level| level.is_lost(budget(round_trip)))
-            .count();
-        row.push_str(&format!(
-            " {} | {lost} of {} |",
-            spread(&waits),
-            levels.len()
-        ));
-    }
-    format!("{row} {other}")
+        situation.lower_bound.as_secs_f64() * 1_000.0,
+        spread(&waits),
+        levels.len()
+    )
 }
 
 /// Formats the median and the longest time, in milliseconds.

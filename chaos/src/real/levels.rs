@@ -5,13 +5,10 @@
 
 mod trial;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
-
 pub(crate) use self::trial::Setup;
-use self::trial::{Fault, HaproxySettings, Trial};
+use self::trial::{Fault, Trial};
 use super::measure;
 use crate::baker::LevelResult;
 
@@ -23,7 +20,7 @@ pub(crate) struct Situation {
     pub(crate) name: &'static str,
     pub(crate) lower_bound: Duration,
     /// For a fault, this has the worst level of each trial.
-    pub(crate) levels: BTreeMap<HaproxySettings, Vec<LevelResult>>,
+    pub(crate) levels: Vec<LevelResult>,
 }
 
 impl Situation {
@@ -31,12 +28,8 @@ impl Situation {
         Self {
             name,
             lower_bound,
-            levels: BTreeMap::new(),
+            levels: Vec::new(),
         }
-    }
-
-    fn record(&mut self, settings: HaproxySettings, level: LevelResult) {
-        self.levels.entry(settings).or_default().push(level);
     }
 }
 
@@ -57,23 +50,20 @@ pub(crate) async fn measure(
     for fault in Fault::ALL {
         let mut situation = Situation::new(fault.name(), failover_bound);
         for seed in (0..).take(trials) {
-            // A failover changes the leader and the order, so each trial needs a new cluster. Starting
-            // one is mostly waiting, so they start together, but are measured one at a time.
-            let starts =
-                HaproxySettings::ALL.map(|settings| Trial::start(setup, settings, fault, seed));
-            for mut trial in try_join_all(starts).await? {
-                let mut healthy_wait = Duration::ZERO;
-                for _ in 0..HEALTHY_LEVELS {
-                    let level = trial.bake().await?;
-                    healthy_wait = level.waited;
-                    if fault.hits_leader() {
-                        healthy.record(trial.settings, level);
-                    }
-                }
+            // A failover changes the leader and the order, so each trial needs a new cluster.
+            let mut trial = Trial::start(setup, fault, seed).await?;
 
-                let worst = trial.worst_level(healthy_wait).await?;
-                situation.record(trial.settings, worst);
+            let mut healthy_wait = Duration::ZERO;
+            for _ in 0..HEALTHY_LEVELS {
+                let level = trial.bake().await?;
+                healthy_wait = level.waited;
+                if fault.hits_leader() {
+                    healthy.levels.push(level);
+                }
             }
+
+            let worst = trial.worst_level(healthy_wait).await?;
+            situation.levels.push(worst);
         }
         situations.push(situation);
     }

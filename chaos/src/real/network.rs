@@ -296,7 +296,7 @@ impl Drop for Network {
 }
 
 /// Gives an HAProxy template the ports of `machines`, and lets it run as the current user.
-pub(super) fn adapt_template(template: &str, machines: &[Machine<'_>]) -> String {
+fn adapt_template(template: &str, machines: &[Machine<'_>]) -> String {
     let mut config = template.replace("    user haproxy\n    group haproxy\n", "");
     for machine in machines {
         let Ports { signer, ops, .. } = machine.process().ports();

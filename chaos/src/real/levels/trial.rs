@@ -1,24 +1,22 @@
 //! Starts a cluster with its baker host, and bakes through one fault.
 
 use std::cell::Cell;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cli::dev::deadline::wait_for;
-use raft_store::disk;
 use rand::RngExt as _;
 use rustix::process::Signal;
 use tezos::{Level, LevelRound, Round};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::baker::{LEVEL_TIME, LevelResult, PATIENCE, Step, after, bake_level};
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::{DiskKind, NODES};
-use crate::real::network::{LOAD_BALANCER, Routing, adapt_template};
+use crate::real::network::{LOAD_BALANCER, Routing};
 use crate::real::test_keys::{FIRST_LEVEL, TestKeys};
 use crate::real::tz4_baker::Tz4Baker;
 use crate::real::world::STEP_TIMEOUT;
@@ -29,23 +27,6 @@ const NEAREST: u64 = 1;
 /// How long to bake after a fault. A graceful stop takes about two seconds.
 const FAULT_TIME: Duration = Duration::from_secs(3);
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(350);
-
-const BASELINE_TEMPLATE: &str =
-    include_str!("../../../../cli/src/baker_host/released/haproxy-0.9.0.cfg");
-/// With this extra line, `connect` adopts the file as an edited one, and keeps its settings.
-const BASELINE_TITLE: &str = "# Written by `quorate connect`, and edited by the benchmark.\n";
-
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum HaproxySettings {
-    /// Whatever `quorate connect` writes.
-    Generated,
-    /// Those of version 0.9.0, which has neither a probe nor a stick table.
-    Baseline,
-}
-
-impl HaproxySettings {
-    pub(super) const ALL: [Self; 2] = [Self::Generated, Self::Baseline];
-}
 
 /// What happens to the node that receives the requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -58,10 +39,11 @@ pub(super) enum Fault {
     FreezeDuringRequest,
     FailedLinkToLeader,
     SlowLink,
+    DiskHangsAfterLevel,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::GracefulStop,
         Self::Kill,
         Self::PowerCutBeforeLevel,
@@ -70,6 +52,7 @@ impl Fault {
         Self::FreezeDuringRequest,
         Self::FailedLinkToLeader,
         Self::SlowLink,
+        Self::DiskHangsAfterLevel,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -82,6 +65,7 @@ impl Fault {
             Self::FreezeDuringRequest => "freeze during a request",
             Self::FailedLinkToLeader => "failed link to the leader",
             Self::SlowLink => "link slowed by 350 ms",
+            Self::DiskHangsAfterLevel => "disk hangs just after a level",
         }
     }
 
@@ -90,18 +74,36 @@ impl Fault {
         self != Self::FailedLinkToLeader
     }
 
-    const fn precedes_level(self) -> bool {
+    const fn onset(self) -> Onset {
         match self {
+            Self::DiskHangsAfterLevel => Onset::AfterPreviousLevel,
             Self::PowerCutBeforeLevel
             | Self::FreezeBeforeLevel
             | Self::FailedLinkToLeader
-            | Self::SlowLink => true,
+            | Self::SlowLink => Onset::BeforeLevel,
             Self::GracefulStop
             | Self::Kill
             | Self::PowerCutDuringRequest
-            | Self::FreezeDuringRequest => false,
+            | Self::FreezeDuringRequest => Onset::DuringFirstSignature,
         }
     }
+
+    /// Only a lossyfs mount can hang, but it is slower than the host's file system.
+    fn disk_kind(self) -> DiskKind {
+        if self == Self::DiskHangsAfterLevel {
+            DiskKind::Lossy
+        } else {
+            DiskKind::Plain
+        }
+    }
+}
+
+/// When a fault begins.
+#[derive(Clone, Copy)]
+enum Onset {
+    AfterPreviousLevel,
+    BeforeLevel,
+    DuringFirstSignature,
 }
 
 /// What all trials of a run have in common.
@@ -113,7 +115,6 @@ pub(crate) struct Setup<'a> {
 }
 
 pub(super) struct Trial {
-    pub(super) settings: HaproxySettings,
     fault: Fault,
     context: ScenarioContext,
     baker: Tz4Baker,
@@ -123,12 +124,11 @@ pub(super) struct Trial {
 impl Trial {
     pub(super) async fn start(
         setup: &Setup<'_>,
-        settings: HaproxySettings,
         fault: Fault,
         seed: u64,
     ) -> Result<Self, ScenarioError> {
         let keys = Arc::new(TestKeys::generate_tz4_pair()?);
-        let directory = setup.directory.join(format!("{settings:?}"));
+        let directory = setup.directory.join("nodes");
         let mut context =
             ScenarioContext::new("levels", seed, &directory, setup.program, Arc::clone(&keys));
 
@@ -136,7 +136,7 @@ impl Trial {
             without_audit: true,
             ..Settings::default()
         };
-        context.create_machines(DiskKind::Plain, &node_settings)?;
+        context.create_machines(fault.disk_kind(), &node_settings)?;
         context.connect(Routing::BakerHost)?;
         let world = context.world_mut()?;
         world.form_cluster(NEAREST, &keys.keys).await?;
@@ -148,13 +148,9 @@ impl Trial {
         let hosts = [&NODES[..], &[LOAD_BALANCER]].concat();
         network.set_latency_and_loss(&hosts, setup.round_trip_ms, setup.loss_percent);
         network.conditions().neighbors = [NEAREST, LOAD_BALANCER];
-        match settings {
-            HaproxySettings::Generated => context.connect_baker_host().await?,
-            HaproxySettings::Baseline => connect_with_baseline(&mut context).await?,
-        }
+        context.connect_baker_host().await?;
 
         let trial = Self {
-            settings,
             fault,
             baker: Tz4Baker::new(&context, NEAREST)?,
             context,
@@ -205,21 +201,39 @@ impl Trial {
     ) -> Result<LevelResult, ScenarioError> {
         let leader = self.wait_for_roles().await?;
 
-        // The first signature takes about a third of a level's wait.
-        let onset = healthy_wait.mul_f32(self.context.random.random_range(0.0..0.3));
-        let inject = async {
-            if !self.fault.precedes_level() {
-                sleep(onset).await;
+        // The pause between levels matters. HAProxy closes its idle connections during it, and the
+        // cluster can find a fault before the baker does.
+        let next_level = after(LEVEL_TIME);
+        self.bake().await?;
+        let onset = match self.fault.onset() {
+            Onset::AfterPreviousLevel => Instant::now(),
+            Onset::BeforeLevel => next_level,
+            Onset::DuringFirstSignature => {
+                // That signature takes about a third of a level's wait.
+                let delay = healthy_wait.mul_f32(self.context.random.random_range(0.0..0.3));
+                next_level.checked_add(delay).unwrap_or(next_level)
             }
-            self.inject(leader)
         };
 
-        let began = Instant::now();
-        let ((), mut worst) = tokio::try_join!(inject, self.bake())?;
-        while began.elapsed() < FAULT_TIME {
+        let inject = async {
+            sleep_until(onset).await;
+            self.inject(leader)
+        };
+        let bake = async {
+            sleep_until(next_level).await;
+            self.bake().await
+        };
+
+        let ((), mut worst) = tokio::try_join!(biased; inject, bake)?;
+        while next_level.elapsed() < FAULT_TIME {
             let level = self.bake().await?;
             worst =
                 std::cmp::max_by_key(worst, level, |level| (level.error.is_some(), level.waited));
+        }
+
+        // Not even `kill -9` ends a process that is waiting for its disk.
+        if let Ok(disk) = self.context.disk(NEAREST) {
+            disk.hang(Duration::ZERO);
         }
         Ok(worst)
     }
@@ -240,6 +254,7 @@ impl Trial {
                 network.cut(leader, NEAREST);
             }
             Fault::SlowLink => network.conditions().slow_uplink = Some((NEAREST, SLOW_ROUND_TRIP)),
+            Fault::DiskHangsAfterLevel => self.context.disk(NEAREST)?.hang(STEP_TIMEOUT),
         }
         Ok(())
     }
@@ -253,23 +268,4 @@ async fn restart_as_follower(context: &mut ScenarioContext) -> Result<(), Scenar
     world.wait_for_exit(NEAREST, STEP_TIMEOUT).await?;
     world.start(&[NEAREST])?;
     world.wait_until_ready(&NODES).await
-}
-
-async fn connect_with_baseline(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let directory = context.baker_host_directory();
-    let file = directory.join("haproxy.cfg");
-    let config = adapt_template(BASELINE_TEMPLATE, &context.world()?.machines());
-    disk::create_dir(&directory)
-        .and_then(|()| {
-            disk::write_atomically(&file, &[BASELINE_TITLE.as_bytes(), config.as_bytes()])
-        })
-        .map_err(ScenarioError::file(&file))?;
-
-    context.connect_baker_host().await?;
-
-    let config = fs::read_to_string(&file).map_err(ScenarioError::file(&file))?;
-    if !config.starts_with(BASELINE_TITLE) {
-        return Err(ScenarioError::step("`connect` has replaced the baseline"));
-    }
-    Ok(())
 }
