@@ -1,11 +1,12 @@
 //! The command `quorate-chaos bench`: measures how fast three real nodes sign, compared with this
-//! machine's lower bound, and what they cost per day.
+//! machine's lower bound and with etcd, and what they cost per day.
 
 mod burst;
 mod cluster;
 mod connection;
 mod counters;
 mod disks;
+mod etcd;
 mod failover;
 mod footprint;
 mod load;
@@ -129,7 +130,8 @@ async fn measure(args: &Args) -> Result<(), Error> {
     }
 
     measure_bursts(args).await?;
-    let rows = signing::measure(args).await?;
+    let etcd_version = etcd::installed_version().await?;
+    let rows = signing::measure(args, etcd_version.as_deref()).await?;
 
     let mut failovers = Vec::new();
     let times = args.failovers.unwrap_or(if args.quick { 0 } else { 20 });
@@ -150,7 +152,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
         .unwrap_or(if args.quick { 0 } else { 10 });
     if levels > 0 {
         screen::note("measuring the daily footprint");
-        footprints = footprint::measure(args, levels).await?;
+        footprints = footprint::measure(args, levels, etcd_version.as_deref()).await?;
     }
 
     table::print(&rows, &failovers, &footprints);
@@ -187,7 +189,10 @@ async fn measure_levels(args: &Args) -> Result<(), Error> {
     if trials == 0 {
         return Ok(());
     }
-    if let Some(missing) = network::NEEDS_WITH_FUSE.iter().find_map(|need| need.missing()) {
+    if let Some(missing) = network::NEEDS_WITH_FUSE
+        .iter()
+        .find_map(|need| need.missing())
+    {
         screen::note(&format!("not measuring through HAProxy: {missing}"));
         return Ok(());
     }

@@ -114,7 +114,10 @@ pub(crate) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
 }
 
 /// Diagnoses the cluster from a node that isn't joining, starting, stopping or removed.
-fn diagnose_running_cluster(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>) -> Vec<Problem> {
+fn diagnose_running_cluster(
+    facts: &IndexedFacts<'_>,
+    explained: &BTreeSet<PublicKeyHash>,
+) -> Vec<Problem> {
     let mut problems = nodes::diagnose(facts);
 
     // Without a leader, all keys and bakers would appear to have stopped.

@@ -56,7 +56,11 @@ impl<'a> IndexedFacts<'a> {
 
     /// Returns the keys whose delegate has this address.
     pub(crate) fn keys_of(&self, delegate: PublicKeyHash) -> impl Iterator<Item = &'a KeyFacts> {
-        self.by_delegate.get(&delegate).into_iter().flatten().copied()
+        self.by_delegate
+            .get(&delegate)
+            .into_iter()
+            .flatten()
+            .copied()
     }
 }
 

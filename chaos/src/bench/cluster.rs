@@ -232,6 +232,6 @@ async fn prefill(cluster: &Cluster, args: &Args) -> Result<(), Error> {
         }
 
         let signer = Signer::of(cluster, leader, key.hash())?;
-        Load::default().measure(&signer, 64, &[]).await?;
+        Load::default().measure(signer.connections(64), &[]).await?;
     }
 }

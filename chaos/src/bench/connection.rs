@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Error;
+use super::load::Client;
 use crate::real::test_keys::BAKER_SECRET;
 
 /// How long a response may take.
@@ -104,6 +105,10 @@ impl Signer {
             return Err(format!("{self} returned a signature that is not valid for {key}").into());
         }
         Ok(())
+    }
+
+    pub(super) fn connections(&self, count: u8) -> impl Iterator<Item = Connection<'_>> {
+        (0..count).map(|number| self.connection(number))
     }
 
     /// Returns the connection with this number. It is opened for its first request.
@@ -245,6 +250,18 @@ impl Connection<'_> {
             }
             return Ok(response.into_owned());
         }
+    }
+}
+
+impl Client for Connection<'_> {
+    type Request = String;
+
+    fn prepare(&mut self) -> Result<String, Error> {
+        self.request()
+    }
+
+    async fn send(&mut self, request: &String) -> Result<(), Error> {
+        self.sign(request).await
     }
 }
 

@@ -12,6 +12,8 @@ use super::Error;
 
 /// Block device statistics use this unit, whatever the device's real sector size.
 const SECTOR_BYTES: f64 = 512.0;
+const SECTORS_WRITTEN_FIELD: usize = 6;
+const FLUSHES_FIELD: usize = 15;
 
 /// How often each thread of a process has gone to sleep, and therefore had to be woken.
 pub(super) struct WakeUps(BTreeMap<OsString, f64>);
@@ -38,18 +40,32 @@ impl WakeUps {
     }
 }
 
-/// Returns the bytes written to the block device that holds `path`, or `None` if its file system
-/// has no such device, as with Btrfs or an overlay.
-pub(super) fn disk_bytes(path: &Path) -> Option<f64> {
-    let device = fs::metadata(path).ok()?.dev();
-    let stat = fs::read_to_string(format!(
-        "/sys/dev/block/{}:{}/stat",
-        major(device),
-        minor(device)
-    ))
-    .ok()?;
-    let sectors_written: f64 = stat.split_whitespace().nth(6)?.parse().ok()?;
-    Some(sectors_written * SECTOR_BYTES)
+/// What has been written to a block device.
+#[derive(Clone, Copy)]
+pub(super) struct DiskWrites {
+    pub(super) bytes: f64,
+    /// Linux has counted these since version 5.5.
+    pub(super) flushes: Option<f64>,
+}
+
+impl DiskWrites {
+    /// Reads the device that holds `path`. Returns `None` if its file system has no such device, as
+    /// with Btrfs or an overlay.
+    pub(super) fn read(path: &Path) -> Option<Self> {
+        let device = fs::metadata(path).ok()?.dev();
+        let stat = fs::read_to_string(format!(
+            "/sys/dev/block/{}:{}/stat",
+            major(device),
+            minor(device)
+        ))
+        .ok()?;
+
+        let field = |index| stat.split_whitespace().nth(index)?.parse::<f64>().ok();
+        Some(Self {
+            bytes: field(SECTORS_WRITTEN_FIELD)? * SECTOR_BYTES,
+            flushes: field(FLUSHES_FIELD),
+        })
+    }
 }
 
 /// Returns the bytes that have crossed this thread's loopback interface.

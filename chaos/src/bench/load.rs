@@ -1,11 +1,10 @@
-//! Puts a signer under load, and measures its latency, throughput and CPU time.
+//! Puts a signer or etcd under load, and measures its latency, throughput and CPU time.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 
-use super::connection::{Connection, Signer};
 use super::lower_bound::elapsed_ms;
 use super::{Error, percentile};
 
@@ -13,6 +12,17 @@ const MEASUREMENT_TIME: Duration = Duration::from_millis(250);
 
 /// Linux reports CPU time in hundredths of a second.
 const TICK_MS: f64 = 10.0;
+
+/// One connection that sends requests one after another.
+pub(super) trait Client {
+    type Request;
+
+    /// Builds the next request. This isn't timed.
+    fn prepare(&mut self) -> Result<Self::Request, Error>;
+
+    /// Sends a request, and waits until it has succeeded.
+    async fn send(&mut self, request: &Self::Request) -> Result<(), Error>;
+}
 
 /// The accumulated measurements for one load pattern.
 #[derive(Default)]
@@ -30,18 +40,17 @@ struct CpuTime {
 }
 
 impl Load {
-    /// Sends requests over concurrent connections. `processes` contains the nodes' process IDs,
+    /// Sends requests from all `clients` at once. `processes` contains the nodes' process IDs,
     /// leader first, or is empty if they are unknown.
     pub(super) async fn measure(
         &mut self,
-        signer: &Signer,
-        connections: u8,
+        clients: impl IntoIterator<Item = impl Client>,
         processes: &[u32],
     ) -> Result<(), Error> {
         let before = read_cpu_time(processes)?;
 
         let start = Instant::now();
-        let clients = (0..connections).map(|number| send(signer.connection(number), start));
+        let clients = clients.into_iter().map(|client| send(client, start));
         self.latencies_ms
             .extend(try_join_all(clients).await?.concat());
         self.duration_ms += elapsed_ms(start);
@@ -80,12 +89,12 @@ impl Load {
 }
 
 /// Sends sequential requests until the measurement ends, and returns their latencies.
-async fn send(mut connection: Connection<'_>, start: Instant) -> Result<Vec<f64>, Error> {
+async fn send(mut client: impl Client, start: Instant) -> Result<Vec<f64>, Error> {
     let mut times = Vec::new();
     while start.elapsed() < MEASUREMENT_TIME {
-        let request = connection.request()?;
+        let request = client.prepare()?;
         let sent = Instant::now();
-        connection.sign(&request).await?;
+        client.send(&request).await?;
         times.push(elapsed_ms(sent));
     }
     Ok(times)

@@ -1,10 +1,12 @@
 //! Measures signing latency and throughput for each keystore, signature mode and curve.
 
+use futures_util::future::try_join_all;
 use tezos::{Curve, PublicKeyHash};
 
 use super::cluster::{Build, FILE, ONE_BAKER, SHARE, SOFT_HSM, Setup};
 use super::connection::Signer;
-use super::load::Load;
+use super::etcd::{Etcd, Member};
+use super::load::{Client, Load};
 use super::lower_bound::LowerBound;
 use super::{Args, Error};
 use crate::screen;
@@ -21,10 +23,12 @@ const CLUSTERS: [(&str, &str); 6] = [
 
 /// The keystore column for the signer that was given with `--against`.
 pub(super) const OTHER: &str = "other";
+/// The keystore column for etcd, whose puts are compared with tz1 signatures.
+pub(super) const ETCD: &str = "etcd";
 
 /// The measurements for one key in one signer.
 pub(super) struct Row {
-    /// The build or signer, if it was given with `--compare` or `--against`.
+    /// The name of etcd, or of a build or signer that was given with `--compare` or `--against`.
     pub(super) other: Option<String>,
     pub(super) keystore: &'static str,
     pub(super) signatures: &'static str,
@@ -40,9 +44,11 @@ pub(super) struct Row {
 enum Target<'a> {
     Build(&'a Build, PublicKeyHash),
     External(&'a Signer),
+    Etcd(&'a Etcd),
 }
 
-pub(super) async fn measure(args: &Args) -> Result<Vec<Row>, Error> {
+/// `etcd_version` is `None` if etcd isn't installed.
+pub(super) async fn measure(args: &Args, etcd_version: Option<&str>) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::new();
     for (keystore, signatures) in CLUSTERS {
         if args.quick && !matches!(keystore, FILE | ONE_BAKER) {
@@ -66,13 +72,21 @@ pub(super) async fn measure(args: &Args) -> Result<Vec<Row>, Error> {
             Err(error) => return Err(error),
         };
 
-        // The external signer is measured only once, alongside the first cluster.
-        let against = if rows.is_empty() {
-            args.against.as_ref()
-        } else {
-            None
-        };
-        rows.extend(measure_keys(args, &builds, against, signatures).await?);
+        // The external signer and etcd are measured only once, alongside the first cluster.
+        let is_first = rows.is_empty();
+        let mut peers = Vec::new();
+        if is_first && let Some(signer) = &args.against {
+            let row = Row::new(Some(signer.to_string()), OTHER, "", signer.key.curve())?;
+            peers.push((row, Target::External(signer)));
+        }
+        let etcd;
+        if is_first && let Some(version) = etcd_version {
+            etcd = Etcd::start(args.ext4).await?;
+            let row = Row::new(Some(version.to_owned()), ETCD, "", Curve::Ed25519)?;
+            peers.push((row, Target::Etcd(&etcd)));
+        }
+
+        rows.extend(measure_keys(args, &builds, peers, signatures).await?);
     }
     Ok(rows)
 }
@@ -91,7 +105,7 @@ fn curves(keystore: &str, is_quick: bool) -> &'static [Curve] {
 async fn measure_keys(
     args: &Args,
     builds: &[Build],
-    against: Option<&Signer>,
+    peers: Vec<(Row, Target<'_>)>,
     signatures: &'static str,
 ) -> Result<Vec<Row>, Error> {
     let dir = builds.first().ok_or("there is no build")?.disks.node_dir(1);
@@ -103,17 +117,15 @@ async fn measure_keys(
             rows.push((row, Target::Build(build, key.hash())));
         }
     }
-    if let Some(signer) = against {
-        let row = Row::new(Some(signer.to_string()), OTHER, "", signer.key.curve())?;
-        rows.push((row, Target::External(signer)));
-    }
+    rows.extend(peers);
 
     for _ in 0..args.rounds {
         for (row, target) in &mut rows {
             row.lower_bound.measure(&dir)?;
             match *target {
                 Target::Build(build, key) => row.measure_build(build, key).await?,
-                Target::External(signer) => row.measure_loads(signer, None, &[]).await?,
+                Target::External(signer) => row.measure_signer(signer, None, &[]).await?,
+                Target::Etcd(etcd) => row.measure_etcd(etcd).await?,
             }
         }
         // Alternate the order, so that no signer is always measured after the same one.
@@ -153,23 +165,48 @@ impl Row {
 
         let leader = Signer::of(cluster, leader, key)?.with_bakers(build.bakers);
         let follower = Signer::of(cluster, follower, key)?.with_bakers(build.bakers);
-        self.measure_loads(&leader, Some(&follower), &processes)
+        self.measure_signer(&leader, Some(&follower), &processes)
             .await
     }
 
-    async fn measure_loads(
+    async fn measure_signer(
         &mut self,
         leader: &Signer,
         follower: Option<&Signer>,
         processes: &[u32],
     ) -> Result<(), Error> {
+        let connect = async |count| Ok(Vec::from_iter(leader.connections(count)));
+        let to_follower = follower.map(|follower| follower.connection(0));
+        self.measure_loads(connect, to_follower, processes).await
+    }
+
+    async fn measure_etcd(&mut self, etcd: &Etcd) -> Result<(), Error> {
+        let members = etcd.leader_first().await?;
+        let [leader, follower, ..] = members.as_slice() else {
+            return Err("etcd has no follower".into());
+        };
+        let processes = members.iter().copied().map(Member::pid);
+        let processes: Vec<_> = processes.collect::<Result<_, _>>()?;
+
+        let connect = async |count| try_join_all((0..count).map(|_| leader.connect())).await;
+        let to_follower = Some(follower.connect().await?);
+        self.measure_loads(connect, to_follower, &processes).await
+    }
+
+    /// `connect` opens a number of connections to the leader.
+    async fn measure_loads<C: Client>(
+        &mut self,
+        connect: impl AsyncFn(u8) -> Result<Vec<C>, Error>,
+        to_follower: Option<C>,
+        processes: &[u32],
+    ) -> Result<(), Error> {
         let [direct, forwarded, few, many] = &mut self.loads;
 
-        direct.measure(leader, 1, processes).await?;
-        if let Some(follower) = follower {
-            forwarded.measure(follower, 1, processes).await?;
+        direct.measure(connect(1).await?, processes).await?;
+        if let Some(client) = to_follower {
+            forwarded.measure([client], processes).await?;
         }
-        few.measure(leader, 16, processes).await?;
-        many.measure(leader, 64, processes).await
+        few.measure(connect(16).await?, processes).await?;
+        many.measure(connect(64).await?, processes).await
     }
 }

@@ -8,7 +8,7 @@ use super::burst::Burst;
 use super::failover::Failover;
 use super::footprint::Footprint;
 use super::percentile;
-use super::signing::{OTHER, Row};
+use super::signing::{ETCD, OTHER, Row};
 use crate::baker::{LAN_BUDGET, budget};
 use crate::real::distance::LatencyResults;
 use crate::real::levels::Situation;
@@ -118,6 +118,9 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
     for row in rows {
         screen::line(&format_row(row));
     }
+    if rows.iter().any(|row| row.keystore == ETCD) {
+        screen::line("etcd signs nothing. It replicates a put of 100 bytes, and gets tz1's bound.");
+    }
 
     for own in rows.iter().filter(|row| row.other.is_none()) {
         for line in rows.iter().filter_map(|baseline| ratios(own, baseline)) {
@@ -138,12 +141,12 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
 
     for footprint in footprints {
         screen::line(&format!(
-            "per day, {}: disk writes per node {}, cluster traffic {:.0} MB, wake-ups per node {:.1} million {}",
+            "per day, {}: disk writes per node {}, flushes per node {}, CPU time per node {:.0} s, \
+             cluster traffic {:.0} MB, wake-ups per node {:.1} million {}",
             footprint.activity,
-            footprint.disk_mb.map_or_else(
-                || "unknown".to_owned(),
-                |megabytes| format!("{megabytes:.0} MB")
-            ),
+            if_known(footprint.disk_mb, " MB"),
+            if_known(footprint.flushes, ""),
+            footprint.cpu_s,
             footprint.traffic_mb,
             footprint.wake_ups / 1e6,
             footprint.other.as_deref().unwrap_or_default()
@@ -153,10 +156,20 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprin
     screen::line(&json(rows, failovers, footprints).to_string());
 }
 
+fn if_known(figure: Option<f64>, unit: &str) -> String {
+    match figure {
+        Some(figure) => format!("{figure:.0}{unit}"),
+        None => "unknown".to_owned(),
+    }
+}
+
 fn format_row(row: &Row) -> String {
     let [leader, follower, few, many] = &row.loads;
     let lower_bound = row.lower_bound.total();
-    let name = format!("tz{}", row.curve.code().saturating_add(1));
+    let name = match row.keystore {
+        ETCD => "put".to_owned(),
+        _ => format!("tz{}", row.curve.code().saturating_add(1)),
+    };
 
     let sequential = [leader, follower].map(|load| {
         let p50 = load.latency_ms(50);
@@ -184,8 +197,8 @@ fn format_row(row: &Row) -> String {
 fn ratios(own: &Row, baseline: &Row) -> Option<String> {
     let other = baseline.other.as_ref()?;
     let has_same_setup = baseline.keystore == own.keystore && baseline.signatures == own.signatures;
-    let is_comparable =
-        baseline.curve == own.curve && (has_same_setup || baseline.keystore == OTHER);
+    let is_comparable = baseline.curve == own.curve
+        && (has_same_setup || [OTHER, ETCD].contains(&baseline.keystore));
     if !is_comparable {
         return None;
     }

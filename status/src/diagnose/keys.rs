@@ -16,7 +16,10 @@ use crate::phrasing::finish_recovery_advice;
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
-pub(super) fn diagnose(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>) -> Vec<Problem> {
+pub(super) fn diagnose(
+    facts: &IndexedFacts<'_>,
+    explained: &BTreeSet<PublicKeyHash>,
+) -> Vec<Problem> {
     let mut problems: Vec<_> = facts
         .enrolled
         .values()
@@ -191,7 +194,11 @@ fn no_enabled_key(facts: &Facts) -> Problem {
 }
 
 /// Reports a disabled key, unless it appears to have been retired or migrated on purpose.
-fn disabled_in_use(facts: &IndexedFacts<'_>, key: &KeyFacts, is_requested: bool) -> Option<Problem> {
+fn disabled_in_use(
+    facts: &IndexedFacts<'_>,
+    key: &KeyFacts,
+    is_requested: bool,
+) -> Option<Problem> {
     // Our advice is to enable the key, which risks double signing while another cluster claims it.
     if has_rival(facts, key.hash) {
         return None;

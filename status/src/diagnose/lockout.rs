@@ -77,7 +77,11 @@ fn is_corroborated(facts: &IndexedFacts<'_>, key: &KeyFacts, requests: &Rejectio
 }
 
 /// Returns whether the key's real baker had no reason to send these requests.
-fn had_nothing_to_sign(facts: &IndexedFacts<'_>, key: &KeyFacts, requests: &RejectionStats) -> bool {
+fn had_nothing_to_sign(
+    facts: &IndexedFacts<'_>,
+    key: &KeyFacts,
+    requests: &RejectionStats,
+) -> bool {
     if key.policy.role == KeyRole::Companion {
         return is_companion_idle(facts, key);
     }
