@@ -7,12 +7,13 @@ use test_kit::octez_node::{Fault, MockOctezNode};
 use super::Outage;
 use crate::support::world::CHAIN;
 
-// A level takes five seconds, and every outage starts at level 18.
-const REBOOT: Range<u32> = 18..60;
+// A level takes five seconds. The reboot waits until the status knows that the key attests most
+// levels, because it only then reports the baker as silent without an octez-node.
+const REBOOT: Range<u32> = 36..78;
 const WITHOUT_RIGHTS: Range<u32> = 20..91;
 
 /// The network loses the attestations for these levels, as it does now and then for any baker.
-const LOST: [u32; 2] = [97, 151];
+const LOST: [u32; 2] = [115, 157];
 
 #[derive(Clone)]
 pub(super) struct Chain {
