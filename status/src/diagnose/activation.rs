@@ -52,7 +52,8 @@ pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Opt
     let notice = format!("{notice}, in about {minutes}");
     if let Some(level) = attested_elsewhere(facts, key) {
         return Some(format!(
-            "{notice}; another signer attested level {level}, so stop that signer now"
+            "{notice}; another signer attested level {level}, so stop that signer now if you \
+             haven't, or you could be slashed"
         ));
     }
 

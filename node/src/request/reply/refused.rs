@@ -153,7 +153,8 @@ impl Refused {
                 edit.add_authorized_key()
             ),
             Refusal::Disabled => format!(
-                "key {key} is disabled; run `quorate key enable {key}` to sign with it again"
+                "key {key} is disabled; run `quorate key enable {key}` to sign with it again, but \
+                 only if no other signer has it"
             ),
             Refusal::ChainNotAllowed { chain } => format!(
                 "chain {chain} not allowed for key {key}; to allow it, choose a level above any \
