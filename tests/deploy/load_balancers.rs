@@ -37,6 +37,9 @@ const KILLS: usize = 3;
 /// The delay between a request's headers and its body.
 const BODY_DELAY: Duration = Duration::from_millis(100);
 
+/// Long enough for a load balancer to pass a request on to a node.
+const FORWARDING_TIME: Duration = Duration::from_millis(100);
+
 /// A load balancer in front of the nodes of a test.
 struct LoadBalancer {
     _process: KillOnDrop,
@@ -397,6 +400,29 @@ async fn haproxy_returns_502_while_all_nodes_hang() {
 #[ignore = "needs nginx"]
 async fn nginx_returns_502_while_all_nodes_hang() {
     returns_502_while_all_nodes_hang("nginx").await;
+}
+
+/// If the request had reused the probe's connection, HAProxy would now close the baker's connection
+/// without a response, which Octez doesn't retry.
+#[tokio::test]
+#[ignore = "needs HAProxy"]
+async fn haproxy_returns_502_if_all_nodes_are_lost_during_a_request() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let balancer = LoadBalancer::ready(&world, "haproxy").await;
+    for id in 1..=3 {
+        world.node(id).signal(Signal::STOP).unwrap();
+    }
+
+    let key = world.key(Curve::Ed25519);
+    let request = post(&key, &attestation(&key, level_round(5, 0), 1));
+    let sent = raw::send(balancer.port, &request).await;
+    tokio::time::sleep(FORWARDING_TIME).await;
+    for id in [3, 2, 1] {
+        world.kill(id);
+    }
+
+    let response = sent.response().await.unwrap();
+    assert_eq!(response.status, 502, "{response:?}");
 }
 
 /// Starts a mock node that closes the connection after a POST's headers, as if it had crashed.
