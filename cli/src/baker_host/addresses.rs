@@ -197,7 +197,10 @@ mod tests {
             ops_port,
             fingerprint: None,
         };
-        let (named, old, new) = (at("localhost"), at("127.0.0.2"), at("127.0.0.1"));
+        let old = at("127.0.0.2");
+        let new = at("127.0.0.1");
+        // This name resolves to the new address.
+        let named = at("localhost");
         let current = [old.clone()];
 
         assert_eq!(server_for(&named, &current).await, old);
