@@ -70,6 +70,8 @@ struct State {
     /// The last moment at which this node wasn't leading.
     tenure_start: Instant,
     demand: Demand,
+    /// When the first request after the last pause arrived.
+    pause_end: Instant,
     latencies: Latencies,
     /// The policy's current decision, and since when it has been the same.
     pending: Option<(Decision, Instant)>,
@@ -119,6 +121,7 @@ impl Leadership {
         let state = State {
             tenure_start: Instant::now(),
             demand: Demand::default(),
+            pause_end: Instant::now(),
             latencies: Latencies::default(),
             pending: None,
             transfer: None,
@@ -134,10 +137,14 @@ impl Leadership {
     /// Records a consensus request that has passed the key's policy. Refused requests can't move
     /// leadership.
     pub(super) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: NodeId) {
-        self.state
-            .lock()
-            .demand
-            .record(key, role, entry_node, Instant::now());
+        let now = Instant::now();
+        let mut state = self.state.lock();
+
+        let previous = state.demand.last_request();
+        if previous.is_none_or(|at| now.duration_since(at) >= self.context.times.deadline) {
+            state.pause_end = now;
+        }
+        state.demand.record(key, role, entry_node, now);
     }
 
     /// Returns whether this leader would step down for a peer if it couldn't sign with `key`.
@@ -196,6 +203,7 @@ impl Leadership {
                 .demand
                 .last_request()
                 .is_none_or(|at| pause.contains(&at.elapsed())),
+            time_since_pause: state.pause_end.elapsed(),
             backed_off: state.backoff.blocked(Instant::now()),
         }
     }

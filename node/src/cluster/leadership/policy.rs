@@ -67,6 +67,8 @@ pub(super) struct Situation {
     pub(super) tenure: Duration,
     /// Whether a transfer now would fall between two levels, so that no request waits for it.
     pub(super) is_between_levels: bool,
+    /// How long ago the requests resumed after their last pause.
+    pub(super) time_since_pause: Duration,
     /// Transfers that were tried recently and didn't last.
     pub(super) backed_off: BTreeSet<Decision>,
 }
@@ -450,14 +452,11 @@ impl Situation {
             .is_some_and(|interval| self.has_led_for(interval))
     }
 
-    /// Returns whether `time` is up. The leader waits a little longer for a pause between two
-    /// levels.
+    /// Returns whether `time` is up, and a transfer wouldn't interrupt a level. That also applies to
+    /// an overdue transfer, because a successor can become fit at any moment. The leader stops
+    /// waiting for a pause if the requests never leave one.
     fn has_led_for(&self, time: Duration) -> bool {
-        let extension = if self.is_between_levels {
-            Duration::ZERO
-        } else {
-            time.min(self.times.transfer_interval)
-        };
-        self.tenure >= time.saturating_add(extension)
+        let patience = time.min(self.times.transfer_interval);
+        self.tenure >= time && (self.is_between_levels || self.time_since_pause >= patience)
     }
 }

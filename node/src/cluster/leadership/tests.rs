@@ -430,6 +430,23 @@ fn every_device_gets_its_turn() {
             STAY,
         ),
         (
+            "overdue, because no successor was fit until the middle of this level",
+            Situation {
+                is_between_levels: false,
+                ..devices().after(2 * HOUR)
+            },
+            STAY,
+        ),
+        (
+            "requests that never pause",
+            Situation {
+                is_between_levels: false,
+                time_since_pause: Times::default().transfer_interval,
+                ..devices().after(HOUR)
+            },
+            to(2, Rotation),
+        ),
+        (
             "next ID",
             three_devices().led_by(2).after(HOUR),
             to(3, Rotation),
