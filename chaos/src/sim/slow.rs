@@ -56,6 +56,9 @@ pub(super) async fn run(world: &Arc<World>) {
     if !trial.problems.is_empty() {
         world.add_unexplained(trial.report());
     }
+    for _ in 0..trial.baker.lost_levels() {
+        world.coverage.count("slow: lost level");
+    }
 
     world.start_healing();
     healing::must_sign(
