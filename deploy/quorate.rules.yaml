@@ -131,6 +131,11 @@ groups:
               and on (job) ALERTS{alertname="QuorateBakerStopped"}
           )
           and max by (job) (quorate_problem{code="baker_silent"}) == 1
+          # A healthy baker skips a right now and then. If it has stopped, the chain shows a second miss.
+          unless (
+            round(sum by (job) (increase(quorate_missed_attestations_total[10m]))) == 1
+              unless max by (job) (quorate_witness_blind) == 1
+          )
           unless sum by (job) (increase(quorate_refusals_total{reason="below_first_level"}[3m])) > 0
           unless on (job) ALERTS{alertname=~"QuorateNoLeader|QuorateOtherSigner|QuorateSignsNothing|QuorateUnknownMessage"}
         for: 2m

@@ -260,3 +260,25 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="QuorateMissesAttestations",alertstate="firing",job="quorate",key="tz1a",severity="ticket"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateWitnessBlind",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+
+  - name: one skipped right before a gap pages nobody, unless the chain can't show further ones
+    interval: 1m
+    input_series:
+      - { series: 'quorate_watermark_level{job="skipped",instance="n1",key="tz1a",kind="attestation"}', values: "0+10x70 700x10" }
+      - { series: 'quorate_problem{job="skipped",instance="n1",code="baker_silent"}', values: "0x70 1x10" }
+      - { series: 'quorate_missed_attestations_total{job="skipped",instance="n1",key="tz1a"}', values: "0x70 1x10" }
+      - { series: 'quorate_witness_blind{job="skipped",instance="n1"}', values: "0x81" }
+      - { series: 'quorate_watermark_level{job="stopped",instance="n1",key="tz1a",kind="attestation"}', values: "0+10x70 700x10" }
+      - { series: 'quorate_problem{job="stopped",instance="n1",code="baker_silent"}', values: "0x70 1x10" }
+      - { series: 'quorate_missed_attestations_total{job="stopped",instance="n1",key="tz1a"}', values: "0x70 1 2x9" }
+      - { series: 'quorate_witness_blind{job="stopped",instance="n1"}', values: "0x81" }
+      - { series: 'quorate_watermark_level{job="blind",instance="n1",key="tz1a",kind="attestation"}', values: "0+10x70 700x10" }
+      - { series: 'quorate_problem{job="blind",instance="n1",code="baker_silent"}', values: "0x70 1x10" }
+      - { series: 'quorate_missed_attestations_total{job="blind",instance="n1",key="tz1a"}', values: "0x70 1x10" }
+      - { series: 'quorate_witness_blind{job="blind",instance="n1"}', values: "0x71 1x9" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 76m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateBakerStopped",alertstate="firing",job="stopped",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateBakerStopped",alertstate="firing",job="blind",severity="page"}', value: 1 }

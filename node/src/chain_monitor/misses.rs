@@ -136,9 +136,9 @@ fn record_levels(tally: &mut Tally, key: &KeyActivity, misses: &Misses) {
     // compares the newest miss with the key's last attestation. Older misses remain in the count,
     // but their levels go unlisted.
     let is_exact = !misses.levels.is_empty();
-    if !is_exact {
-        // The misses could be at any earlier level, so we can no longer vouch for those.
-        recent.tracked_since = tally.head;
+    if u32::try_from(misses.levels.len()).is_ok_and(|found| found < misses.count) {
+        // The unlisted misses could be at any earlier level, so we can no longer vouch for those.
+        recent.tracked_since = misses.levels.first().copied().or(tally.head);
     }
 
     // Drop the observation period only now, so that its misses don't look like a failed search.
@@ -191,5 +191,11 @@ mod tests {
         let misses = tracker.check(&participation, &mut tally, &key, 300).await;
         assert_eq!(misses.unwrap().count, 1);
         assert_eq!(tally.recent_misses.tracked_since, Level::new(150));
+
+        chain.facts().missed_at.extend([155, 195]);
+        chain.facts().level = 200;
+        let misses = tracker.check(&participation, &mut tally, &key, 600).await;
+        assert_eq!(misses.unwrap().count, 2);
+        assert_eq!(tally.recent_misses.tracked_since, Level::new(195));
     }
 }

@@ -114,7 +114,8 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Probl
     };
 
     let misses = if sees_chain(key) { key.miss_streak } else { 0 };
-    let should_alert = misses >= ALERT_MISSES || (has_stopped && is_gap_prolonged(facts, key));
+    let is_outage = has_stopped && is_gap_prolonged(facts, key) && !has_skipped_one_right(key);
+    let should_alert = misses >= ALERT_MISSES || is_outage;
     let severity = if should_alert {
         Severity::Now
     } else {
@@ -146,6 +147,14 @@ const fn sees_chain(key: &KeyFacts) -> bool {
 
 fn is_gap_prolonged(facts: &Facts, key: &KeyFacts) -> bool {
     attestation_gap_s(key) >= facts.minutes_to_seconds(ALERT_MINUTES)
+}
+
+/// Returns whether the chain shows only one right since the key's last attestation. A healthy baker
+/// skips one now and then, and a small one may have no other for many minutes.
+fn has_skipped_one_right(key: &KeyFacts) -> bool {
+    sees_chain(key)
+        && is_tracked_since_attesting(key)
+        && last_level(key).is_some_and(|last| key.recent_misses.has_single_miss_after(last))
 }
 
 /// Without the chain, a long pause has to be treated as an outage.

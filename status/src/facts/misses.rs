@@ -13,7 +13,7 @@ use tezos::{Level, PublicKeyHash};
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct RecentMisses {
-    /// The head when tracking began. Nothing is known about earlier levels.
+    /// The level from which every miss has been located. Nothing is known about earlier levels.
     pub tracked_since: Option<Level>,
     newest: Option<Level>,
     /// How far each missed level is below `newest`.
@@ -44,6 +44,15 @@ impl RecentMisses {
 
     pub(crate) const fn is_exact(&self) -> bool {
         self.is_exact
+    }
+
+    /// Returns whether exactly one miss has been recorded above `level`. That is unknown once
+    /// `level` has left the window.
+    pub(crate) fn has_single_miss_after(&self, level: Level) -> bool {
+        let is_in_window = self
+            .newest
+            .is_some_and(|newest| newest.get().abs_diff(level.get()) <= Self::WINDOW.into());
+        is_in_window && self.levels().filter(|missed| *missed > level).count() == 1
     }
 
     pub(crate) fn levels(&self) -> impl Iterator<Item = Level> {

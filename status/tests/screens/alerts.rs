@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 use status::{AlertState, Code, Facts, Problem, Severity, Status, Topic, severity_labels};
 
-use crate::cluster::dead;
+use crate::cluster::{HEAD, dead, healthy, level, the_key, without_rights};
 use crate::facts;
 use crate::situations::SITUATIONS;
 
@@ -93,6 +93,23 @@ fn routine_and_accepted_conditions_never_alert_r55() {
     ] {
         assert_eq!(observe(120, |_| facts(name)).1, [0; 0], "{name}");
     }
+}
+
+#[test]
+fn a_small_baker_alerts_at_its_second_skipped_right_r55() {
+    let mut facts = healthy(3);
+    without_rights(&mut facts, 900);
+    the_key(&mut facts).last_miss_age_s = Some(800);
+    let mut skip_right = |depth: u32| {
+        let misses = &mut the_key(&mut facts).recent_misses;
+        misses.record([level(HEAD - depth)], true);
+        let problem = Status::new(facts.clone()).problems()[0].clone();
+        (problem.code, problem.severity)
+    };
+
+    assert_eq!(skip_right(140), (Code::BakerSilent, Severity::Later));
+    // The first miss has left the list of recent ones by now.
+    assert_eq!(skip_right(5), (Code::BakerSilent, Severity::Now));
 }
 
 #[test]
