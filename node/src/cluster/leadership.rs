@@ -140,8 +140,11 @@ impl Leadership {
         let now = Instant::now();
         let mut state = self.state.lock();
 
+        // The policy runs once per heartbeat, so it could have missed a shorter pause.
+        let times = &self.context.times;
+        let shortest_pause = times.deadline.saturating_add(times.heartbeat);
         let previous = state.demand.last_request();
-        if previous.is_none_or(|at| now.duration_since(at) >= self.context.times.deadline) {
+        if previous.is_none_or(|at| now.duration_since(at) >= shortest_pause) {
             state.pause_end = now;
         }
         state.demand.record(key, role, entry_node, now);
