@@ -70,11 +70,9 @@ async fn every_node_applies_a_granted_watermark() {
     // A different message at the same level conflicts with the watermark.
     world.assert_refused(100, 2).await;
 
-    // All grants have been dropped.
-    let leader = world.leader().await;
-    let index = world.nodes[&leader].view().borrow().committed.unwrap();
-    let outstanding = world.nodes[&leader]
-        .wait_for_outstanding_grants(index, deadline())
-        .await;
+    // All grants have been dropped. The view could still show an index from before them.
+    let leader = &world.nodes[&world.leader().await];
+    let index = leader.replica().unwrap().state().applied().unwrap().index;
+    let outstanding = leader.wait_for_outstanding_grants(index, deadline()).await;
     assert!(outstanding.is_drained(), "{outstanding:?}");
 }
