@@ -150,7 +150,8 @@ async fn monitoring_pings_stop_when_the_baker_needs_attention() {
     bakery.bake(100, Kind::ALL).await;
     bakery.wait_until_healthy().await;
 
-    // A small baker has no rights for six minutes, and then misses an attestation.
+    // A small baker has no rights for six minutes, and then misses an attestation. One miss is only
+    // excused if the chain shows its level, which this mock does not.
     bakery.chain.wait_for_requests("secret", 6).await;
     bakery.chain.facts().missed = 1;
     bakery
