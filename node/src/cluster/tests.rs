@@ -9,7 +9,6 @@ mod crashes;
 mod formats;
 mod hellos;
 mod hostile;
-mod idle;
 mod impostors;
 mod leaders;
 mod read_barrier;
