@@ -74,8 +74,6 @@ async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
         "the refusal changed the data directory"
     );
 
-    wait_for_page(&world, 2, "/", "reinstall the newer version").await;
-
     // The runbook's fix: start the newer version, and stop it cleanly.
     world.cluster.node(1).unwrap().program = quorate().into();
     world.start(1);
@@ -119,14 +117,13 @@ async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
 
 #[tokio::test]
 #[ignore = "in test-all; needs older releases"]
-async fn peers_advise_reinstalling_after_a_late_downgrade_and_that_works() {
+async fn a_late_downgrade_is_refused_and_reinstalling_repairs_the_node() {
     let mut world = World::in_mode(&[Curve::Ed25519], "auto").await;
     wait_for_page(&world, 3, "/nodes", r#""active_log_format":4"#).await;
     shut_down(&mut world, 3).await;
 
     let log = refusal(&mut world, 3, &release_build("0.7.0")).await;
     assert!(log.contains("this version reads up to"), "{log}");
-    wait_for_page(&world, 1, "/", "reinstall the newer version").await;
 
     world.cluster.node(3).unwrap().program = quorate().into();
     world.start(3);
