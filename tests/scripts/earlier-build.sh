@@ -12,24 +12,37 @@ trap 'rm -rf "$build"' EXIT
 trap 'exit 1' HUP INT TERM
 rm -rf "$build"
 
-# We build in a separate directory, so that `debug/quorate` is never an earlier program, not even after an interrupted build. It shares the
-# compiled dependencies as hard links, and uses the features and the profile of the tests, so that little has to be compiled again.
+# We build in a separate directory, so that `debug/quorate` is never an earlier program, not even after an interrupted build. It starts with
+# a copy of the compiled dependencies, and uses the features and the profile of the tests, so that little has to be compiled again.
 create_target_dir() {
-	mkdir -p "$build/target/debug"
-	# Cargo writes to the files in the first two directories, so they are real copies.
-	(cd "$CARGO_TARGET_DIR/debug" && cp -a .fingerprint build "$build/target/debug" && cp -al deps "$build/target/debug")
+	# Only Cargo knows which files belong to our own crates, and those are most of the bytes. So it removes them from a tree of hard links,
+	# and we copy the rest. The links themselves won't do, because a build would write through them.
+	mkdir -p "$build/links"
+	cp -al "$CARGO_TARGET_DIR/debug" "$build/links"
+	# Newer versions of Cargo refuse to clean a directory without this tag (https://bford.info/cachedir).
+	echo 'Signature: 8a477f597d28d172789f06886806bc55' >"$build/links/CACHEDIR.TAG"
+	cargo_in "$build/links" clean --workspace
+	cp -a --reflink=auto "$build/links" "$build/target"
+
 	sed -n '/^\[profile.try/q; /^\[profile.dev/,$p' Cargo.toml >"$build/profile.toml"
 }
+
+# Runs Cargo with all of its output in one directory, even if the user keeps intermediate files elsewhere.
+cargo_in() ( # cargo_in <directory> <argument>...
+	export CARGO_TARGET_DIR="$1" CARGO_BUILD_BUILD_DIR="$1"
+	shift
+	cargo "$@"
+)
 
 compile() (
 	rm -rf "$build/source"
 	mkdir "$build/source"
 	git archive "$1" | tar -x -C "$build/source"
 	# Cargo identifies our crates by version number and modification time, so it could mistake another commit's output for this one's.
-	cargo clean --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target" --workspace
+	cargo_in "$build/target" clean --manifest-path "$build/source/Cargo.toml" --workspace
 	# Stay in our own directory. In the commit's, Cargo would add its rustflags to ours and recompile every dependency.
 	# Few tests run these programs, so optimizing the largest crate would take longer than it saves.
-	cargo build --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target" --config "$build/profile.toml" \
+	cargo_in "$build/target" build --manifest-path "$build/source/Cargo.toml" --config "$build/profile.toml" \
 		--config profile.dev.package.node.opt-level=0 --workspace --examples --bin quorate
 )
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use cli::dev::config::Plan;
 use cli::dev::process::NodeProcess;
-use shim_faults::{FAULTS, FaultRule, FaultRules, MODULE, shim, softhsm};
+use shim_faults::{FAULTS, FaultRule, FaultRules, MODULE, softhsm};
 use tempfile::TempDir;
 use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
@@ -51,7 +51,7 @@ impl Shimmed {
             let faults = faults(base.path(), node.id());
             let variables =
                 format!("{MODULE} = {softhsm:?}, {FAULTS} = {faults:?}, SOFTHSM2_CONF =");
-            let shim = format!("module = {:?}", shim().unwrap());
+            let shim = format!("module = {:?}", test_kit::shim());
 
             let text = fs::read_to_string(node.config()).unwrap();
             let text = text.replace(&format!("module = {softhsm:?}"), &shim);

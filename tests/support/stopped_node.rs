@@ -58,7 +58,7 @@ impl StoppedNode {
             self.environment.insert(name.to_owned(), value);
         }
 
-        self.module = shim_faults::shim().unwrap();
+        self.module = test_kit::shim();
         self.configure("one");
         faults
     }

@@ -11,14 +11,14 @@ pub fn results_dir() -> PathBuf {
         return PathBuf::from(directory);
     }
 
-    // target/debug/quorate-chaos, or target/debug/deps/simulation-0123456789abcdef
-    let program = env::current_exe().unwrap_or_default();
-    // Every profile's directory contains Cargo's lock file.
-    let profile = program
-        .ancestors()
-        .find(|directory| directory.join(".cargo-lock").exists());
-    profile
-        .and_then(Path::parent)
-        .map_or_else(env::temp_dir, PathBuf::from)
-        .join("chaos")
+    // A copy of this program on another machine has no checkout to write to.
+    let Some(checkout) = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .filter(|checkout| checkout.exists())
+    else {
+        return env::temp_dir().join("chaos");
+    };
+
+    let target = env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    checkout.join(target).join("chaos")
 }

@@ -4,24 +4,23 @@
 //! The shim reads the rules at each call, so they can change while the program runs.
 //!
 //! ```no_run
-//! use shim_faults::{FaultAction, FaultRule, FaultRules, shim, softhsm};
+//! use shim_faults::{FaultAction, FaultRule, FaultRules, softhsm};
 //!
 //! let faults = FaultRules::new("faults");
 //! let module = softhsm().expect("SoftHSM is installed");
 //! let gone = FaultAction::Return("CKR_DEVICE_REMOVED".into());
 //! faults.add("gone", &FaultRule::new("C_Sign", gone).times(1));
-//! // ... start the program with `faults.environment(&module)` and with `shim()` as its module ...
+//! // ... start the program with `faults.environment(&module)`, and the shim as its module ...
 //! assert_eq!(faults.used("gone"), 1);
 //! assert_eq!(faults.calls("C_Login"), 2);
-//! # let _ = (shim(), faults.environment(&module));
+//! # let _ = faults.environment(&module);
 //! ```
 
 mod code;
 mod rule;
 mod rules;
 
-use std::path::{Path, PathBuf};
-use std::{env, io};
+use std::path::PathBuf;
 
 pub use code::Code;
 pub use rule::{FaultAction, FaultRule};
@@ -32,31 +31,6 @@ pub const MODULE: &str = "QUORATE_SHIM_MODULE";
 
 /// The environment variable that names the rule directory.
 pub const FAULTS: &str = "QUORATE_SHIM_FAULTS";
-
-/// Finds the shim next to the running program, a test or a binary of this workspace.
-///
-/// This uses the copy in `deps`, which both `cargo build` and `cargo test` update. The copy in the
-/// parent directory is only updated by `cargo build`, so it can be stale.
-pub fn shim() -> io::Result<PathBuf> {
-    let program = env::current_exe()?;
-    let dir = program.parent().unwrap_or_else(|| Path::new("."));
-    let deps = if dir.ends_with("deps") {
-        dir.to_owned()
-    } else {
-        dir.join("deps")
-    };
-
-    let file = deps.join("libpkcs11_shim.so");
-    if file.exists() {
-        return Ok(file);
-    }
-
-    let message = format!(
-        "{} is missing; run `cargo build -p pkcs11-shim`",
-        file.display()
-    );
-    Err(io::Error::new(io::ErrorKind::NotFound, message))
-}
 
 /// Finds SoftHSM where Debian, Fedora and Arch install it.
 #[must_use]

@@ -149,7 +149,7 @@ pub(crate) fn shimmed(tokens: &Tokens, label: &str) -> (TokenConfig, FaultRules)
         let value = value.into_string().unwrap();
         config.launch.set_env.insert(name.to_owned(), value);
     }
-    config.module = shim_faults::shim().unwrap();
+    config.module = test_kit::shim();
     (config, faults)
 }
 

@@ -171,7 +171,7 @@ impl Token {
         );
 
         TokenConfig {
-            module: shim_faults::shim().unwrap(),
+            module: test_kit::shim(),
             token: TokenName {
                 label: Some("node".to_owned()),
                 ..TokenName::default()

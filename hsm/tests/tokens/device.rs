@@ -68,7 +68,7 @@ impl Device {
 
     pub(crate) fn config(&self) -> TokenConfig {
         TokenConfig {
-            module: shim_faults::shim().unwrap(),
+            module: test_kit::shim(),
             token: TokenName {
                 label: Some(self.label.clone()),
                 ..TokenName::default()
@@ -87,7 +87,7 @@ impl Device {
     async fn initialized(self) -> Self {
         let so_pin = Pin::new(SO_PIN.as_bytes());
         let pin = Pin::new(PIN.as_bytes());
-        let module = shim_faults::shim().unwrap();
+        let module = test_kit::shim();
         initialize(&self.launch(), &module, &self.label, &so_pin, &pin)
             .await
             .unwrap();

@@ -14,6 +14,7 @@ pub mod octez_node;
 pub mod reference;
 pub mod releases;
 mod requirements;
+mod shim;
 mod wait;
 pub mod wal;
 
@@ -25,7 +26,7 @@ pub use self::requirements::{
     NEEDS, SKIPS, command, download, need, record_skip, require, require_ok, require_root,
     require_some,
 };
-
+pub use self::shim::{SHIM, shim, shim_built_in};
 pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
 
 /// Runs the calling test in a network namespace of its own, so that it can listen on a well-known

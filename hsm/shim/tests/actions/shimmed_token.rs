@@ -88,7 +88,7 @@ impl ShimmedToken {
     fn probe(&self, steps: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_shim-probe"));
         command
-            .arg(shim_faults::shim().unwrap())
+            .arg(test_kit::shim())
             .args(steps)
             .env("SOFTHSM2_CONF", self.configuration())
             .envs(self.faults.environment(&self.module));

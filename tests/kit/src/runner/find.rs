@@ -70,6 +70,7 @@ fn build_tests(selection: &str) -> Result<Vec<Test>> {
     let build = "build --workspace --locked --message-format json-render-diagnostics";
     let mut cargo = Command::new("cargo");
     let built = output(cargo.args(build.split(' ').chain(selection.split(' '))))?;
+    let shim = test_kit::shim_built_in(&built);
 
     let mut tests = Vec::new();
     for line in built.lines() {
@@ -98,6 +99,9 @@ fn build_tests(selection: &str) -> Result<Vec<Test>> {
             let options = ["--exact", "--include-ignored", "--nocapture", &name];
             let mut test = Test::new(format!("{target}::{name}"), program, options);
             test.dir = Path::new(manifest).with_file_name("");
+            if let Some(shim) = &shim {
+                test.variables.push((test_kit::SHIM, shim.into()));
+            }
 
             let reason = reasons.get(&name).map_or("", String::as_str);
             let ignore_reason = ignored.contains(&name).then_some(reason);
