@@ -7,8 +7,9 @@ use std::ffi::CString;
 use std::slice;
 
 use cryptoki_sys::{
-    CK_ATTRIBUTE, CK_ATTRIBUTE_PTR, CK_C_INITIALIZE_ARGS, CK_FLAGS, CK_GCM_PARAMS, CK_KEY_TYPE,
-    CK_MECHANISM_PTR, CK_RV, CK_ULONG, CK_VOID_PTR, CKA_KEY_TYPE, CKF_RW_SESSION, CKM_AES_GCM,
+    CK_ATTRIBUTE, CK_ATTRIBUTE_PTR, CK_BBOOL, CK_C_INITIALIZE_ARGS, CK_FALSE, CK_FLAGS,
+    CK_GCM_PARAMS, CK_KEY_TYPE, CK_MECHANISM_PTR, CK_RV, CK_ULONG, CK_VOID_PTR, CKA_KEY_TYPE,
+    CKA_PRIVATE, CKF_RW_SESSION, CKM_AES_GCM, CKR_ATTRIBUTE_VALUE_INVALID,
     CKR_MECHANISM_PARAM_INVALID,
 };
 use shim_faults::FaultAction;
@@ -66,13 +67,8 @@ pub(crate) unsafe fn search(
     template: &mut CK_ATTRIBUTE_PTR,
     count: &mut CK_ULONG,
 ) -> Option<CK_RV> {
-    let length = usize::try_from(*count).unwrap_or_default();
-    if template.is_null() || length == 0 {
-        return None;
-    }
-
-    // SAFETY: the caller guarantees that `template` points to `count` attributes.
-    let attributes = unsafe { slice::from_raw_parts(*template, length) };
+    // SAFETY: the caller guarantees it.
+    let attributes = unsafe { attributes(*template, *count) };
     let is_type = |attribute: &&CK_ATTRIBUTE| attribute.type_ == CKA_KEY_TYPE;
 
     if let FaultAction::RefuseKeyType(key_type, code) = action {
@@ -96,6 +92,47 @@ pub(crate) unsafe fn search(
         *template = others.as_mut_ptr();
     }
     None
+}
+
+/// Refuses to create a key that would be visible without a login.
+///
+/// # Safety
+/// The pointer must be that of a template with this number of attributes.
+pub(crate) unsafe fn new_key(
+    action: &FaultAction,
+    template: &CK_ATTRIBUTE_PTR,
+    count: &CK_ULONG,
+) -> Option<CK_RV> {
+    if *action != FaultAction::RefuseNonPrivate {
+        return None;
+    }
+
+    // SAFETY: the caller guarantees it.
+    let attributes = unsafe { attributes(*template, *count) };
+    let private = attributes
+        .iter()
+        .find(|attribute| attribute.type_ == CKA_PRIVATE)?;
+    // SAFETY: the value of this attribute is a `CK_BBOOL`.
+    let value = unsafe { private.pValue.cast::<CK_BBOOL>().read() };
+    (value == CK_FALSE).then_some(CKR_ATTRIBUTE_VALUE_INVALID)
+}
+
+/// Applies [`new_key`] to both halves of a key pair.
+///
+/// # Safety
+/// Each pointer must be that of a template with the number of attributes that follows it.
+pub(crate) unsafe fn new_key_pair(
+    action: &FaultAction,
+    public: &CK_ATTRIBUTE_PTR,
+    public_count: &CK_ULONG,
+    private: &CK_ATTRIBUTE_PTR,
+    private_count: &CK_ULONG,
+) -> Option<CK_RV> {
+    // SAFETY: the caller guarantees it.
+    let public_refusal = unsafe { new_key(action, public, public_count) };
+    // SAFETY: the caller guarantees it.
+    let private_refusal = unsafe { new_key(action, private, private_count) };
+    public_refusal.or(private_refusal)
 }
 
 /// Imitates a token that generates its own AES-GCM IV and requires the caller to pass zeros.
@@ -123,4 +160,17 @@ pub(crate) unsafe fn vector(
     }
     vector.fill(0x5a);
     None
+}
+
+/// Returns the attributes of a template.
+///
+/// # Safety
+/// The pointer must be NULL, or point to `count` attributes that outlive the result.
+unsafe fn attributes<'a>(template: CK_ATTRIBUTE_PTR, count: CK_ULONG) -> &'a [CK_ATTRIBUTE] {
+    if template.is_null() {
+        return &[];
+    }
+
+    // SAFETY: the caller guarantees it.
+    unsafe { slice::from_raw_parts(template, usize::try_from(count).unwrap_or_default()) }
 }

@@ -61,9 +61,9 @@ fn read(dir: &RuleDir, name: &str) -> Result<FaultRule, String> {
     if rule.function != "*" && !forward::NAMES.contains(&rule.function.as_str()) {
         return Err(format!("there is no function {}", rule.function));
     }
-    match rule.action.function() {
-        Some(function) if function != rule.function => {
-            Err(format!("this action is for {function}"))
+    match rule.action.functions() {
+        Some(functions) if !functions.contains(&rule.function.as_str()) => {
+            Err(format!("this action is for {}", functions.join(", ")))
         }
         Some(_) | None => Ok(rule),
     }

@@ -1,4 +1,7 @@
 //! The PKCS#11 attribute templates for the keys that we create.
+//!
+//! A public key's template leaves `CKA_PRIVATE` to the token, because AWS CloudHSM accepts only
+//! true and YubiHSM 2 only false. Either default works, since we read public keys after the login.
 
 use cryptoki::object::{Attribute, KeyType, ObjectClass};
 use tezos::Curve;
@@ -40,7 +43,6 @@ pub(super) fn signing_key(name: &KeyName, extractable: Extractable) -> Vec<Attri
 pub(super) fn verifying_key(curve: Curve, name: &KeyName) -> Result<Vec<Attribute>, HsmError> {
     let mut template = vec![
         Attribute::Token(true),
-        Attribute::Private(false),
         Attribute::Verify(true),
         Attribute::EcParams(curve::params(curve)?),
     ];
@@ -58,7 +60,6 @@ pub(super) fn aes_key(storage: Storage, extractable: Extractable) -> Vec<Attribu
 pub(super) fn rsa_public_key(bits: u64) -> Vec<Attribute> {
     vec![
         Attribute::Token(true),
-        Attribute::Private(false),
         Attribute::ModulusBits(bits.into()),
         Attribute::PublicExponent(RSA_PUBLIC_EXPONENT.to_vec()),
     ]

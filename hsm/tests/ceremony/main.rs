@@ -14,5 +14,6 @@ mod importing;
 mod initialization;
 mod pins;
 mod power;
+mod protection;
 mod sealing;
 mod tokens;

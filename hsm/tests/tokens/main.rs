@@ -24,8 +24,8 @@ mod waiting;
 use hsm::KeyName;
 use shim_faults::FaultAction;
 use shim_faults::FaultAction::{
-    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return,
-    WrongClock,
+    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseNonPrivate, RefuseReadOnly,
+    RefuseReadWrite, Return, WrongClock,
 };
 use tezos::Curve;
 
@@ -95,8 +95,8 @@ async fn nss_works_with_and_without_a_login_r28() {
     );
 }
 
-/// The quirks come from AWS's "Known issues for the PKCS #11 library", `C_FindObjectsInit` in
-/// yubihsm_pkcs11.c, and object.rs in nethsm-pkcs11.
+/// The quirks come from AWS's "Known issues for the PKCS #11 library" and its attribute tables,
+/// `C_FindObjectsInit` in yubihsm_pkcs11.c, and object.rs in nethsm-pkcs11.
 #[tokio::test]
 #[ignore = "in test-rest; needs SoftHSM"]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
@@ -104,6 +104,10 @@ async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     let cloud = softhsm_with_quirks([
         ("C_OpenSession", RefuseReadOnly(failed)),
         ("C_EncryptInit", GenerateVector),
+        ("C_CreateObject", RefuseNonPrivate),
+        ("C_GenerateKey", RefuseNonPrivate),
+        ("C_GenerateKeyPair", RefuseNonPrivate),
+        ("C_UnwrapKey", RefuseNonPrivate),
     ])
     .await;
     let search = RefuseKeyType("CKK_EC_EDWARDS".into(), "CKR_TEMPLATE_INCONSISTENT".into());
