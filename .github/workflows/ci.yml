@@ -29,6 +29,21 @@ jobs:
           persist-credentials: false
       - run: make ci
 
+  # The README promises every later version of Rust, so this follows it with the newest.
+  newest-rust:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      RUSTUP_TOOLCHAIN: stable
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: make demo test
+
   # A new advisory has nothing to do with a pull request, so it doesn't block one.
   audit:
     if: github.event_name == 'schedule' || github.ref_type == 'tag'
@@ -61,6 +76,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      # Our image copies libc and the CA certificates from this container, which no longer receives updates of its own.
+      - run: apt-get update && apt-get upgrade -y
       - run: make dist check-dist
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
         with:
