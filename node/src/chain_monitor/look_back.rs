@@ -3,7 +3,7 @@
 //!
 //! Every node keeps track of the gaps, but only the leader reads blocks. Results aren't shared, so a
 //! new leader repeats the recent lookups. That can't start a second period, because the first one
-//! has raised the key's first level past the gap.
+//! has raised the key's first level so far that the gap's levels no longer count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -253,7 +253,7 @@ impl Lookup {
         self.unread_levels
             .iter()
             .copied()
-            .filter(move |level| key.is_some_and(|key| is_suspicious(key, chain, *level)))
+            .filter(move |level| key.is_some_and(|key| is_suspicious(key, chain, self.gap, *level)))
     }
 }
 

@@ -5,35 +5,57 @@
 //! from the end of the outage do show the other signer, but they prove nothing, because we can't
 //! verify one member of an aggregate. They therefore only start an
 //! [observation period](super::OBSERVATION_LEVELS), in which the mempool can supply the proof.
+//!
+//! The leader may be unable to watch the mempool, for example because its clock is still wrong. A
+//! pause is therefore a gap like any other, and the key pauses again for as long as the blocks at
+//! its end show the other signer.
 
 use tezos::{ChainId, Kind, Level};
 
-use super::RECENT_LEVELS;
 use super::plan::{end_of_observation, first_level_mut};
+use super::{OBSERVATION_LEVELS, RECENT_LEVELS, WATCHED_LEVELS};
 use crate::command::{Edit, OperatorCommand};
 use crate::state::{EnrolledKey, KeyRole};
 
-/// The length of the shortest [`Gap`]. It exceeds an observation period, and nearly all of the
-/// pauses between a small baker's rights.
-pub const GAP_LEVELS_MIN: u32 = 40;
+/// The number of levels that a key must skip for a [`Gap`]. A pause skips just as many.
+pub const GAP_LEVELS_MIN: u32 = OBSERVATION_LEVELS - 1;
 
 /// A long run of levels that a key has skipped, and that the operator hasn't closed either.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Gap {
     /// The granted level that ended the gap.
     pub resumed_at: Level,
+    /// Whether the gap began at an attestation that this cluster granted, as an outage or a pause
+    /// does. Otherwise, the key has just arrived from another signer.
+    pub follows_own_attestation: bool,
 }
 
 impl Gap {
     /// Returns the gap that would end if `key` attested `level` next.
     #[must_use]
     pub fn before(key: &EnrolledKey, chain: ChainId, level: Level) -> Option<Self> {
-        let start = match key.watermark(chain, Kind::Attestation) {
-            Some(watermark) => watermark.level.next()?,
-            None => key.policy.chains.first_level(chain)?,
+        let first_level = key.policy.chains.first_level(chain)?;
+        let watermark = key.watermarks.get(&(chain, Kind::Attestation));
+        let start = match watermark {
+            Some(watermark) => watermark.level_round.level.next()?,
+            None => first_level,
         };
+        let follows_own_attestation =
+            watermark.is_some_and(|watermark| watermark.granted_digest().is_some());
+
+        // A pause is shorter than planned if the key kept attesting until the edit was committed.
+        let ends_pause = follows_own_attestation && start < first_level;
+        let length_min = if ends_pause {
+            RECENT_LEVELS
+        } else {
+            GAP_LEVELS_MIN
+        };
+
         let length = level.get().saturating_sub(start.get());
-        (length >= GAP_LEVELS_MIN).then_some(Self { resumed_at: level })
+        (length >= length_min).then_some(Self {
+            resumed_at: level,
+            follows_own_attestation,
+        })
     }
 
     /// Returns the last levels of the gap, which a signer that is still running would have attested.
@@ -52,16 +74,25 @@ pub struct Observation {
     pub command: OperatorCommand,
 }
 
-/// Returns whether an attestation for a `level` inside a gap would be a reason to pause `key`.
-///
-/// The previous signer's last attestation can be at the first level itself. A companion key's
-/// signature is useless without that of its consensus key, so it never needs to pause.
+/// Returns whether an attestation for a `level` inside `gap` would be a reason to pause `key`.
 #[must_use]
-pub fn is_suspicious(key: &EnrolledKey, chain: ChainId, level: Level) -> bool {
-    let first_level = key.policy.chains.first_level(chain);
-    !key.is_stopped()
-        && key.policy.role != KeyRole::Companion
-        && first_level.is_some_and(|first_level| level > first_level)
+pub fn is_suspicious(key: &EnrolledKey, chain: ChainId, gap: Gap, level: Level) -> bool {
+    // A companion key's signature is useless without that of its consensus key.
+    if key.is_stopped() || key.policy.role == KeyRole::Companion {
+        return false;
+    }
+    let Some(first_level) = key.policy.chains.first_level(chain) else {
+        return false;
+    };
+
+    if gap.follows_own_attestation {
+        // Blocks count from the same level as the mempool does. A pause moves that level past the
+        // gap that caused it, so the same evidence can't start a second one.
+        level.get() >= first_level.get().saturating_sub(WATCHED_LEVELS)
+    } else {
+        // The previous signer's last attestation can be at the first level itself.
+        level > first_level
+    }
 }
 
 /// Plans the response to a block that contains the key's attestation for a level inside `gap`.
@@ -75,7 +106,8 @@ pub fn plan_observation(
     gap: Gap,
     attested: Level,
 ) -> Option<Observation> {
-    if !gap.last_levels().any(|level| level == attested) || !is_suspicious(key, chain, attested) {
+    let is_recent = gap.last_levels().any(|level| level == attested);
+    if !is_recent || !is_suspicious(key, chain, gap, attested) {
         return None;
     }
 

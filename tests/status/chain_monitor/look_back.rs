@@ -138,17 +138,36 @@ async fn an_aggregate_after_a_lost_uplink_pauses_the_key_but_never_disables_it_r
     let Playbook(bakery) = &playbook;
     let aggregate = json!({
         "kind": "attestations_aggregate",
-        "consensus_content": { "level": 131, "round": 0 },
+        "consensus_content": { "level": 120, "round": 0 },
         "metadata": { "committee": [{ "consensus_pkh": bakery.hash }] },
     });
     // This is the oldest block that is read after the shortest gap.
-    set_block(bakery, 132, &aggregate);
-    resume(&playbook, 141).await;
-    wait_for_first_level(bakery, 1, 171).await;
+    set_block(bakery, 121, &aggregate);
+    resume(&playbook, 130).await;
+    wait_for_first_level(bakery, 1, 160).await;
 
     playbook.succeeds(1, APPLY).await;
-    playbook.attest(170).await.conflict();
-    assert_loses_nothing(&playbook, 171, 0).await;
+    playbook.attest(159).await.conflict();
+    assert_loses_nothing(&playbook, 160, 10).await;
+}
+
+/// The other signer never appears in the mempool, as if the leader couldn't watch it.
+#[tokio::test]
+async fn a_key_pauses_again_for_as_long_as_the_blocks_show_another_signer_r24() {
+    let playbook = signing_cluster(Curve::Ed25519).await;
+    let Playbook(bakery) = &playbook;
+    attest_elsewhere(&playbook, 390..=470);
+
+    for level in [400, 430, 460] {
+        resume(&playbook, level).await;
+        wait_for_first_level(bakery, 1, level + 30).await;
+        playbook.attest(level + 1).await.conflict();
+        let reason = format!("another signer attested level {}", level - 1);
+        bakery.wait_for_text(&reason).await;
+    }
+
+    assert!(bakery.policy().await.enabled);
+    assert_loses_nothing(&playbook, 490, 10).await;
 }
 
 #[tokio::test]

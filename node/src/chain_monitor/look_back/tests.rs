@@ -9,6 +9,13 @@ use super::*;
 use crate::cluster::tests::simulated::{bootstrapped, enroll};
 use crate::cluster::tests::simulation::TIMEOUT;
 
+fn outage_until(level: u32) -> Gap {
+    Gap {
+        resumed_at: Level::new(level).unwrap(),
+        follows_own_attestation: true,
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_block_is_wanted_until_it_has_been_read_or_its_lookup_has_expired() {
     const LIFETIME: Duration = Duration::from_secs(60);
@@ -26,8 +33,7 @@ async fn a_block_is_wanted_until_it_has_been_read_or_its_lookup_has_expired() {
     state.keys.insert(hash, key);
 
     let count_wanted = |lookups: &mut Lookups, resumed_at| {
-        let resumed_at = Level::new(resumed_at).unwrap();
-        lookups.add_new([(hash, Gap { resumed_at })].into_iter());
+        lookups.add_new([(hash, outage_until(resumed_at))].into_iter());
         lookups.expire(LIFETIME);
         lookups.wanted_levels(&state, ChainId::MAINNET).len()
     };
@@ -48,9 +54,7 @@ async fn a_block_is_wanted_until_it_has_been_read_or_its_lookup_has_expired() {
 fn one_block_serves_all_keys_and_counts_only_against_those_that_it_names() {
     let keys = [(); 2].map(|()| SecretKey::generate(Curve::Ed25519).unwrap());
     let [attesting, quiet] = keys.map(|secret| secret.public_key().hash());
-    let gap = Gap {
-        resumed_at: Level::new(100).unwrap(),
-    };
+    let gap = outage_until(100);
     let level = Level::new(99).unwrap();
 
     let mut lookups = Lookups::default();
@@ -90,8 +94,7 @@ async fn an_edit_that_an_operator_overtakes_is_judged_again_r24() {
         };
 
         let mut lookups = Lookups::default();
-        let resumed_at = Level::new(100).unwrap();
-        lookups.add_new([(hash, Gap { resumed_at })].into_iter());
+        lookups.add_new([(hash, outage_until(100))].into_iter());
         lookups.record(Level::new(99).unwrap(), &[hash].into());
 
         let operating = node.cluster.propose(command(hash), after(TIMEOUT));

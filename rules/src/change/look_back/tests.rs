@@ -44,20 +44,21 @@ fn closed(at: u32) -> HighWatermark {
     }
 }
 
-/// Judges an attestation for a key that has resumed at level 400.
+/// Judges an attestation for a key that has resumed at level 400, after an outage.
 fn plan(key: &EnrolledKey, attested: u32) -> Option<Observation> {
     let gap = Gap {
         resumed_at: level(400),
+        follows_own_attestation: true,
     };
     plan_observation(key, CHAIN, gap, level(attested))
 }
 
 #[test]
-fn a_gap_is_forty_levels_that_were_neither_attested_nor_closed() {
-    for (watermark, first_after_gap) in [
-        (None, 140),
-        (Some(granted(200)), 241),
-        (Some(closed(300)), 341),
+fn a_gap_is_twenty_nine_levels_that_were_neither_attested_nor_closed() {
+    for (watermark, first_after_gap, follows_own_attestation) in [
+        (None, 129, false),
+        (Some(granted(200)), 230, true),
+        (Some(closed(300)), 330, false),
     ] {
         let mut key = key_on(listed(100));
         // A returning baker preattests first, which must not hide the gap.
@@ -67,10 +68,13 @@ fn a_gap_is_forty_levels_that_were_neither_attested_nor_closed() {
             key.watermarks.insert((CHAIN, Kind::Attestation), watermark);
         }
 
-        let resumed_at = level(first_after_gap);
+        let expected = Gap {
+            resumed_at: level(first_after_gap),
+            follows_own_attestation,
+        };
         assert_eq!(
-            Gap::before(&key, CHAIN, resumed_at),
-            Some(Gap { resumed_at })
+            Gap::before(&key, CHAIN, expected.resumed_at),
+            Some(expected)
         );
         assert_eq!(Gap::before(&key, CHAIN, level(first_after_gap - 1)), None);
     }
@@ -102,11 +106,41 @@ fn the_edit_raises_one_first_level_to_thirty_above_the_highest_grant() {
 }
 
 #[test]
-fn only_the_last_levels_of_the_gap_count_and_only_above_the_first_level() {
-    for (first_level, expected) in [(100, 390..400), (395, 396..400), (430, 0..0)] {
+fn only_the_last_levels_of_the_gap_count_and_none_that_the_previous_signer_may_have_used() {
+    for (follows_own_attestation, first_level, expected) in [
+        (false, 100, 390..400),
+        (false, 395, 396..400),
+        (false, 400, 0..0),
+        (true, 100, 390..400),
+        (true, 400, 390..400),
+        (true, 422, 395..400),
+        (true, 430, 0..0),
+    ] {
         let key = key_on(listed(first_level));
-        let counted = (300..500).filter(|attested| plan(&key, *attested).is_some());
-        assert!(counted.eq(expected), "{first_level}");
+        let gap = Gap {
+            resumed_at: level(400),
+            follows_own_attestation,
+        };
+        let counted = (300..500)
+            .filter(|attested| plan_observation(&key, CHAIN, gap, level(*attested)).is_some());
+        assert!(counted.eq(expected), "{gap:?} with {first_level}");
+    }
+}
+
+#[test]
+fn a_pause_is_followed_by_another_even_if_it_was_committed_late() {
+    for last_attested in [400, 401, 405] {
+        let mut key = key_on(listed(100));
+        key.watermarks = [((CHAIN, Kind::Attestation), granted(400))].into();
+        let resumes_at = plan(&key, 399).unwrap().first_level;
+
+        key.watermarks = [((CHAIN, Kind::Attestation), granted(last_attested))].into();
+        key.policy.chains = listed(resumes_at.get());
+        assert_eq!(plan(&key, 399), None);
+
+        let pause = Gap::before(&key, CHAIN, resumes_at).unwrap();
+        let next = plan_observation(&key, CHAIN, pause, level(429)).unwrap();
+        assert_eq!(next.first_level, level(460));
     }
 }
 
