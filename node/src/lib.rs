@@ -23,6 +23,7 @@ mod log_limiter;
 pub mod metrics;
 pub mod octez_node;
 pub mod ops;
+pub mod own_address;
 pub mod peers;
 pub mod records;
 pub mod request;

@@ -294,7 +294,11 @@ impl OctezNode {
             Some(address) => format!(
                 "If it is running and this address is private, make it listen on both \
                  addresses:\n  --rpc-addr 127.0.0.1:{DEFAULT_PORT} --rpc-addr {address}\n\
-                 Its firewall must allow connections from all Quorate nodes."
+                 Its firewall must allow connections from all Quorate nodes.\n\
+                 It silently ignores an address that doesn't exist yet when it starts, as a VPN's \
+                 may not at boot. To prevent that, put this in /etc/sysctl.d on its host, and \
+                 restart it:\n  net.{family}.ip_nonlocal_bind = 1",
+                family = if address.is_ipv4() { "ipv4" } else { "ipv6" }
             ),
         };
         format!("Cannot reach octez-node at {}.\n{fix}", self.name())
@@ -391,7 +395,8 @@ impl OctezNode {
         } else if Address::parse_user_input(&node, 80).is_ok_and(|address| address.port() == 80) {
             "start it, or add its port, usually :8732"
         } else {
-            "start it, and let this machine through its firewall"
+            "start it, and let this machine through its firewall. If it is running, restart it, \
+             because it may have started before this address existed"
         };
         OctezError {
             unavailable_chain: Some(self.chain),

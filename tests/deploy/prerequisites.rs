@@ -48,11 +48,11 @@ fn check_prerequisites(libclang_path: Option<&Path>) -> Outcome {
 }
 
 fn hide_clang_headers() {
-    let script = "for dir in /usr/lib*/clang /usr/lib*/llvm*/lib*/clang /usr/include/clang; do
-                      [ ! -d $dir ] || mount -t tmpfs empty $dir
-                  done";
-    let status = Command::new("sh").args(["-ec", script]).status().unwrap();
-    assert!(status.success());
+    test_kit::shell(
+        "for dir in /usr/lib*/clang /usr/lib*/llvm*/lib*/clang /usr/include/clang; do
+             [ ! -d $dir ] || mount -t tmpfs empty $dir
+         done",
+    );
 }
 
 /// Ubuntu 24.04 is in this state, because it comes with bpftrace.

@@ -44,6 +44,9 @@ step() { # step FUNCTION LOST_LEVELS_MAX [SIGNER_AFTERWARD]
 set_up_with_new_keys() {
 	local machine
 	for machine in "${machines[@]}"; do install_package "$machine"; done
+	follow baker install "sh -c 'echo net.ipv4"
+	follow baker install 'systemctl restart systemd-sysctl'
+	on baker 'grep -qx 1 /proc/sys/net/ipv4/ip_nonlocal_bind'
 	follow baker install 'quorate connect --request-key'
 
 	answers+=(

@@ -4,8 +4,7 @@
 //! and its [faults](Fault).
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use tokio::time::Instant;
 use super::{Observer, microseconds, milliseconds};
 use crate::cluster::View;
 use crate::input::parse_untrusted_json;
+use crate::own_address::is_own;
 use crate::peers::invitation::Invitation;
 use crate::side_file::{load, store};
 
@@ -133,9 +133,8 @@ impl Observer {
 
     /// Publishes this node's diagnostics.
     pub(super) fn publish_diagnostics(&self, view: &View) {
-        // A listener stays open when its address is removed from the host, but a new bind fails.
-        let is_address_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
-            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable);
+        // A listener stays open when its address is removed from the host.
+        let is_address_gone = matches!(is_own(self.config.peers_listen.ip()), Ok(false));
         self.faults
             .set("address", is_address_gone.then_some(Fault::AddressGone));
 

@@ -85,12 +85,16 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
         Fault::Certificate { .. } => problem(Code::Certificate, Severity::Soon),
         Fault::Setting { name, .. } => {
             let fix = if name == "octez_node" {
-                "If your baker uses the same octez-node, it may have stopped too. Check that \
-                 octez-node is running and synced, that octez_node in node.toml has its address, \
-                 and that the node's clock is synchronized. While an affected node is the leader, \
-                 Quorate cannot detect other signers or missed attestations."
+                format!(
+                    "If your baker uses the same octez-node, it may have stopped too. Check that \
+                     octez-node is running and synced, that octez_node in node.toml has its \
+                     address, and that the node's clock is synchronized. If octez-node started \
+                     before that address existed, restart it, and see {}. While an affected node \
+                     is the leader, Quorate cannot detect other signers or missed attestations.",
+                    manual::section("install", "Octez RPC access")
+                )
             } else {
-                "Correct it in node.toml, or start the service that it refers to."
+                "Correct it in node.toml, or start the service that it refers to.".to_owned()
             };
             let problem = problem(Code::Setting, Severity::Later).with_fix(fix);
             match SAFEGUARDS.into_iter().find(|safeguard| safeguard == name) {

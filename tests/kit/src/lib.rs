@@ -72,6 +72,17 @@ pub fn in_private_network(test: impl FnOnce()) {
     );
 }
 
+/// Runs a shell script, for example to set up a [private network](in_private_network).
+///
+/// # Panics
+/// Panics if one of its commands fails.
+pub fn shell(script: &str) {
+    // An ordinary user's `PATH` can lack `ip`.
+    let script = format!("PATH=$PATH:/usr/sbin:/sbin\n{script}");
+    let output = command("bash").args(["-ec", &script]).output().unwrap();
+    assert!(output.status.success(), "{script}\n{output:?}");
+}
+
 /// Returns whether `bytes` contains `part`. In an unoptimized build, a naive search would take
 /// minutes to scan the files of three nodes.
 pub fn contains(bytes: &[u8], part: &[u8]) -> bool {

@@ -1,11 +1,10 @@
 //! Explains why the local node isn't responding, with one piece of advice for each cause.
 
-use std::io::ErrorKind;
-use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
 
 use node::config::Config;
 use node::exit::{Cause, Exit, ExitError};
+use node::own_address::is_own;
 use raft_store::data_dir::REPLACE_ADVICE;
 use status::{Code, Headline, Outlook, Severity, manual};
 use tezos::sanitize::shell_quote;
@@ -32,7 +31,7 @@ pub(crate) fn diagnose(machine: &Machine, config: &Config) -> Finding {
     }
 
     let ip = config.peers_listen.ip();
-    if UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+    if matches!(is_own(ip), Ok(false)) {
         let diagnosis = format!("This host no longer has the node's address, {ip}");
         return Finding::cluster(Code::NewAddress, Severity::Now, diagnosis).with_command(
             "If the network is up and the address has changed, run",
