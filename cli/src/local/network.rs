@@ -1,13 +1,17 @@
 //! Finds and classifies this machine's IP addresses.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::fs;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 
-/// Returns whether an address belongs to this machine.
+/// `IFA_F_TEMPORARY`, among the flags in `/proc/net/if_inet6`.
+const TEMPORARY_FLAG: u32 = 0x01;
+
+/// Returns whether an address is known to belong to this machine.
 pub(crate) fn is_own(address: IpAddr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
+    matches!(node::own_address::is_own(address), Ok(true))
 }
 
 /// Returns the address that this machine uses to reach another one. Nothing is sent.
@@ -22,8 +26,60 @@ pub(crate) fn address_towards(other: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
+/// Returns the address that a node on this machine should have, if it must reach a host at one of
+/// these `destinations`.
+pub(crate) fn lasting_address_towards(mut destinations: Vec<SocketAddr>) -> Option<IpAddr> {
+    // Many routers hand out IPv6 addresses that nobody has chosen, and that nothing listens on.
+    destinations.sort_by_key(SocketAddr::is_ipv6);
+    let source = destinations.into_iter().find_map(address_towards)?;
+    if !is_temporary(source) {
+        return Some(source);
+    }
+
+    // The kernel derives a temporary address from a lasting one in the same subnet.
+    lasting_addresses()
+        .into_iter()
+        .find(|address| ipv6_subnet(*address) == ipv6_subnet(source))
+}
+
+/// Returns the first 64 bits of an IPv6 address.
+fn ipv6_subnet(address: IpAddr) -> Option<u128> {
+    match address {
+        IpAddr::V4(_) => None,
+        IpAddr::V6(v6) => Some(v6.to_bits() >> 64),
+    }
+}
+
+/// Returns whether IPv6 privacy extensions created this address. The kernel prefers it for outgoing
+/// connections, but it expires within days, and at every reboot.
+pub(crate) fn is_temporary(address: IpAddr) -> bool {
+    // The file doesn't exist if IPv6 is turned off.
+    let table = fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    table
+        .lines()
+        .filter_map(parse_ipv6_entry)
+        .any(|(listed, flags)| address == listed && flags & TEMPORARY_FLAG != 0)
+}
+
+/// Returns the address and the flags from a line of `/proc/net/if_inet6`.
+fn parse_ipv6_entry(line: &str) -> Option<(Ipv6Addr, u32)> {
+    let fields = Vec::from_iter(line.split_whitespace());
+    let [address, _interface, _prefix_length, _scope, flags, ..] = fields.as_slice() else {
+        return None;
+    };
+
+    let address = u128::from_str_radix(address, 16).ok()?;
+    Some((address.into(), u32::from_str_radix(flags, 16).ok()?))
+}
+
 /// Returns the private addresses at which other machines might reach this one.
 pub(crate) fn private_addresses() -> Vec<IpAddr> {
+    let mut addresses = lasting_addresses();
+    addresses.retain(|ip| is_private(*ip) && !ip.is_loopback());
+    addresses
+}
+
+fn lasting_addresses() -> Vec<IpAddr> {
     let Ok(interfaces) = getifaddrs() else {
         return Vec::new();
     };
@@ -32,7 +88,7 @@ pub(crate) fn private_addresses() -> Vec<IpAddr> {
         .filter(|interface| interface.flags.contains(InterfaceFlags::IFF_UP))
         .filter(|interface| !is_local_bridge(&interface.interface_name))
         .filter_map(|interface| ip_address(&interface))
-        .filter(|ip| is_private(*ip) && !ip.is_loopback())
+        .filter(|ip| !is_temporary(*ip))
         .collect()
 }
 
@@ -76,17 +132,43 @@ pub(crate) fn is_private(address: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs network namespaces"]
+    fn a_temporary_address_is_never_chosen_for_a_node() {
+        test_kit::in_private_network(|| {
+            test_kit::shell(
+                "ip link add lan type veth peer name other
+                 echo 2 >/proc/sys/net/ipv6/conf/lan/use_tempaddr
+                 echo 0 >/proc/sys/net/ipv6/conf/lan/accept_dad
+                 ip link set lan up && ip link set other up
+                 ip address add 10.0.0.1/24 dev lan
+                 ip address add fd00::1/64 dev lan mngtmpaddr nodad
+                 timeout 20 sh -c 'until ip address show temporary -tentative | grep -q fd00; do sleep 0.1; done'",
+            );
+            let [v4, v6] = ["10.0.0.1", "fd00::1"].map(|text| text.parse::<IpAddr>().unwrap());
+            let [peer_v4, peer_v6] =
+                ["10.0.0.10:8732", "[fd00::10]:8732"].map(|text| text.parse().unwrap());
+            assert!(is_temporary(address_towards(peer_v6).unwrap()));
+
+            assert_eq!(private_addresses(), [v4, v6]);
+            assert_eq!(lasting_address_towards(vec![peer_v6]), Some(v6));
+            assert_eq!(lasting_address_towards(vec![peer_v6, peer_v4]), Some(v4));
+        });
+    }
+
     #[test]
     fn only_container_and_vm_bridges_are_excluded() {
         assert!(
             ["docker0", "br-3f1a9c0b77de", "virbr0", "lxdbr0", "cni0"]
                 .into_iter()
-                .all(super::is_local_bridge)
+                .all(is_local_bridge)
         );
         assert!(
             !["eth0", "br0", "br-lan", "vmbr0", "wg0", "tailscale0"]
                 .into_iter()
-                .any(super::is_local_bridge)
+                .any(is_local_bridge)
         );
     }
 }

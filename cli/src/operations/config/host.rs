@@ -10,7 +10,9 @@ use status::manual;
 use status::phrasing::join_with_and;
 
 use crate::Result;
-use crate::local::network::{address_towards, is_own, is_private, private_addresses};
+use crate::local::network::{
+    is_own, is_private, is_temporary, lasting_address_towards, private_addresses,
+};
 use crate::ui::prompt;
 
 /// The default ports for peers, the signer API and the status page.
@@ -43,12 +45,9 @@ impl HostOptions {
         }
 
         let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
-        let destination = url
-            .socket_addrs(|| None)
-            .ok()?
-            .into_iter()
-            .find(|destination| is_private(destination.ip()))?;
-        address_towards(destination).filter(|address| candidates.contains(address))
+        let mut destinations = url.socket_addrs(|| None).ok()?;
+        destinations.retain(|destination| is_private(destination.ip()));
+        lasting_address_towards(destinations).filter(|address| candidates.contains(address))
     }
 
     /// Detects the address, or asks for it.
@@ -118,6 +117,13 @@ pub(crate) fn needs_private_address() -> ExitError {
 pub(crate) fn check_address(address: IpAddr) -> Result<()> {
     if !is_private(address) {
         return Err(needs_private_address());
+    }
+    if is_temporary(address) {
+        return Err(ExitError::failed(format!(
+            "{address} is a temporary IPv6 address, which this machine loses at its next reboot. \
+             Nothing was changed.\n\
+             Choose one that `ip address` doesn't mark as temporary."
+        )));
     }
 
     for port in PORTS {

@@ -15,7 +15,7 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::Result;
-use crate::local::network::address_towards;
+use crate::local::network::lasting_address_towards;
 use crate::ui::Progress;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,8 +51,8 @@ impl InviterClient {
     /// Returns the local address from which this machine reaches the inviter.
     pub(super) async fn source_ip(&self) -> Result<IpAddr> {
         let _progress = Progress::start("Contacting the cluster");
-        if let Ok(mut destinations) = lookup_host(&*self.address).await
-            && let Some(source) = destinations.find_map(address_towards)
+        if let Ok(destinations) = lookup_host(&*self.address).await
+            && let Some(source) = lasting_address_towards(destinations.collect())
         {
             return Ok(source);
         }
