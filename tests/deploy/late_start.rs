@@ -207,3 +207,26 @@ async fn systemd_delays_the_restart_after_an_abort_but_not_after_a_kill() {
         assert_eq!(killed_at.elapsed().as_secs() >= 5, waits, "{signal}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn check_points_to_the_journal_if_systemd_cannot_start_the_program() {
+    let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n";
+    let mut machine = Machine::new(node);
+    machine.boot("basic.target").await;
+    machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
+    machine.quorate("init").await;
+
+    // This error remains the last one that the program has logged.
+    machine.run("echo nonsense = 1 >>/etc/quorate/node.toml; systemctl start quorate || true");
+    machine.wait_for_permanent_failure(64).await;
+
+    machine.run(
+        "sed -i '$ d' /etc/quorate/node.toml
+        mkdir -p /run/systemd/system/quorate.service.d
+        printf '[Service]\\nReadWritePaths=/missing\\nRestart=no\\n' >/run/systemd/system/quorate.service.d/sandbox.conf
+        systemctl daemon-reload; systemctl start quorate || true",
+    );
+    machine.wait_for_permanent_failure(226).await;
+    machine.assert_fails("quorate check", "`journalctl -u quorate -n 50`");
+}

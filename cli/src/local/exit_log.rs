@@ -24,8 +24,8 @@ pub(crate) fn with_trailer(error: ExitError) -> ExitError {
     ExitError { message, ..error }
 }
 
-/// Extracts the error from the end of a node's log.
-pub(super) fn final_error(log: &str) -> ExitError {
+/// Extracts the error from the end of a node's log, if it ends with one.
+pub(super) fn final_error(log: &str) -> Option<ExitError> {
     let mut error_lines = log
         .lines()
         .rev()
@@ -47,12 +47,12 @@ pub(super) fn final_error(log: &str) -> ExitError {
     lines.reverse();
     lines.dedup();
     if lines.is_empty() {
-        lines.push("it was stopped, or its error is not in the usual log");
+        return None;
     }
 
     let message = lines.join("\n");
     let cause = cause.unwrap_or_else(|| cause_in_older_log(&message));
-    ExitError::new(exit_from_code(code), message).with_cause(cause)
+    Some(ExitError::new(exit_from_code(code), message).with_cause(cause))
 }
 
 /// Versions up to 0.8.0 log no cause. Damage can be found by inspecting the files, but a downgrade
@@ -83,8 +83,10 @@ mod tests {
     fn only_the_last_error_is_read_back_and_its_text_does_not_decide_its_cause() {
         let earlier = ExitError::new(Exit::Damaged, "lost").with_cause(Cause::HistoryLost);
         let last = ExitError::new(Exit::Config, "one\nthis version reads");
+        let both = logged(&earlier) + &logged(&last);
 
-        assert_eq!(final_error(&logged(&earlier)), earlier);
-        assert_eq!(final_error(&(logged(&earlier) + &logged(&last))), last);
+        assert_eq!(final_error(&logged(&earlier)), Some(earlier));
+        assert_eq!(final_error(&both), Some(last));
+        assert_eq!(final_error(&(both + "INFO started\n")), None);
     }
 }

@@ -6,11 +6,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{env, io};
+use std::{env, fmt, io};
 
 use node::admin::WatermarkExport;
 use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
-use node::exit::ExitError;
+use node::exit::{Cause, ExitError};
 use node::run::harden;
 use raft_store::data_dir::{DataDir, layout};
 use raft_store::disk;
@@ -35,6 +35,9 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a new node listens for an existing cluster that expects a member at its address. Such a
 /// cluster tries to connect once a second.
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(2);
+
+/// From this exit code on, it is systemd that reports a failure to start the program.
+const FIRST_SYSTEMD_EXIT_CODE: i32 = 200;
 
 /// The local machine, identified by its node's configuration file, which doesn't have to exist yet.
 pub(crate) struct Machine {
@@ -293,11 +296,12 @@ impl Machine {
         self.start().await
     }
 
-    /// Returns the error that a stopped node last logged.
+    /// Returns the error that a stopped node last logged, or else says where to look.
     pub(crate) fn last_exit_error(&self) -> ExitError {
         if !self.is_service() {
-            let log = fs::read_to_string(self.path_in_config_dir("node.log")).unwrap_or_default();
-            return exit_log::final_error(&log);
+            let file = self.path_in_config_dir("node.log");
+            let log = fs::read_to_string(&file).unwrap_or_default();
+            return exit_log::final_error(&log).unwrap_or_else(|| no_logged_error(file.display()));
         }
 
         let options = ["--identifier=quorate", "--output=cat", "--lines=10"];
@@ -305,11 +309,24 @@ impl Machine {
         let code = systemctl("show --value -p ExecMainStatus quorate")
             .ok()
             .and_then(|code| code.parse().ok());
+
+        // If the program never ran, its last error is from an earlier start. A known cause, such as
+        // damaged data, still applies.
+        let never_ran = code.is_some_and(|code| code >= FIRST_SYSTEMD_EXIT_CODE);
+        let error = exit_log::final_error(&log)
+            .filter(|logged| !never_ran || logged.cause != Cause::Other)
+            .unwrap_or_else(|| no_logged_error("`journalctl -u quorate -n 50`"));
         ExitError {
             exit: exit_from_code(code),
-            ..exit_log::final_error(&log)
+            ..error
         }
     }
+}
+
+fn no_logged_error(where_to_look: impl fmt::Display) -> ExitError {
+    ExitError::failed(format!(
+        "it was stopped, or failed without logging an error; see {where_to_look}"
+    ))
 }
 
 fn has_exited(pid: Pid) -> bool {
