@@ -88,11 +88,13 @@ pub(super) fn sets_wallet_variable(word: &str) -> bool {
     word.starts_with("HOME=") || word.starts_with("TEZOS_CLIENT_DIR=")
 }
 
-/// Parses `NAME=VALUE` assignments, which may be quoted. Later ones take precedence.
+/// Parses `NAME=VALUE` assignments, which may be quoted, and have spaces around the `=` as in
+/// systemd's environment files. Later ones take precedence.
 pub(super) fn parse_environment<'a>(assignments: impl Iterator<Item = &'a str>) -> Environment {
     assignments
         .filter_map(|assignment| assignment.trim().trim_start_matches('"').split_once('='))
-        .map(|(name, value)| (name.to_owned(), value.trim_matches(['"', '\'']).to_owned()))
+        .map(|(name, value)| (name.trim_end(), value.trim().trim_matches(['"', '\''])))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
 

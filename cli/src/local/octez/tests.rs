@@ -195,3 +195,11 @@ fn a_launcher_can_hide_the_wallet_unless_its_path_is_absolute() {
         );
     }
 }
+
+#[test]
+fn an_environment_file_can_have_spaces_around_the_equals_sign() {
+    for line in ["DIR=/a b", "DIR = /a b", " DIR\t= \"/a b\" ", "DIR ='/a b'"] {
+        let environment = parse_environment([line].into_iter());
+        assert_eq!(environment.get("DIR").unwrap(), "/a b", "{line}");
+    }
+}
