@@ -1,6 +1,7 @@
 """octez-signer. It answers with public keys, and its signature only says who has made it."""
 
 import socket
+from collections.abc import Callable
 
 import keys
 from client import manage_keys
@@ -8,7 +9,8 @@ from node import serve
 from wallet import OLD, Wallet, take
 
 
-def main(words: list[str]) -> None:
+def main(words: list[str], refusal: Callable[[bytes], str | None] = lambda _: None) -> None:
+    """`refusal` returns the reason not to sign a message, if there is one."""
     wallet = Wallet(words, is_signer=True)
     if manage_keys(wallet, words, is_mainnet=False):
         return
@@ -25,6 +27,8 @@ def main(words: list[str]) -> None:
         key = request.rsplit("/", 1)[1]
         if key not in publics:
             return (200, {}) if key == "authorized_keys" else (500, [])
+        if isinstance(body, str) and (reason := refusal(bytes.fromhex(body))):
+            return 403, [{"kind": "temporary", "id": "failure", "msg": reason}]
         return 200, {"signature": OLD} if body else {"public_key": publics[key]}
 
     match [word for word in words if word != "--check-high-watermark"]:

@@ -13,13 +13,16 @@ more_packages=libsodium23,sudo
 . tests/scripts/story.sh
 
 settings=/etc/octez/instances/main/node.env
+policy=/var/lib/octez/signatory/main/signatory.yaml
 dependency=/etc/systemd/system/octez-baker@main.service.d/signer.conf
 
 set_delegates() { on baker "sed -i /DELEGATES_ARGS/d $settings; echo OCTEZ_BAKER_DELEGATES_ARGS=$* >>$settings"; }
+allow_in_signatory() { on baker "echo 'generic: [$*]' >$policy; chown octez $policy"; }
 restart_baker() { type_in baker 'sudo systemctl restart octez-baker@main'; }
 
 bake_with_signatory() {
 	on baker '. /chain/way; install -d -o octez /var/lib/octez/signatory/main; mv $WALLET/* /var/lib/octez/signatory/main'
+	allow_in_signatory transaction
 	printf '[Unit]\nBindsTo=octez-signatory@main.service\nAfter=octez-signatory@main.service\n' | install -D -m 644 /dev/stdin "$dir/baker$dependency"
 	on baker "echo GLOBAL=-R http://127.0.0.1:6732 >>$settings; systemctl enable --quiet --now octez-signatory@main"
 	set_delegates $key
@@ -42,21 +45,37 @@ install_with_new_keys() {
 }
 
 activate() {
-	client_options='--endpoint $ENDPOINT -R http://127.0.0.1:6732' register_keys "$dir/n1.screen"
+	local client_options='--endpoint $ENDPOINT -R http://127.0.0.1:6732' operations
+	{ client "$(printed n1 'set consensus key for .*')" 2>&1 || true; } | grep -o "update_consensus_key' is not allowed"
+
+	operations=$(sed -n '/^### Register the new keys/,/^### Retire/p' "$manual/install.md" | grep -oE 'update_\w+_key' | paste -sd ,)
+	allow_in_signatory "transaction,$operations"
+	# The baker is bound to the signer, so it restarts too.
+	type_in baker 'sudo systemctl restart octez-signatory@main'
+	eventually baker 'curl -f 127.0.0.1:6732/authorized_keys'
+	register_keys "$dir/n1.screen"
+
 	require_calm "at level $(activation_level)"
 	on baker '! quorate check | grep "turned off"'
 	wait_for_level $(($(activation_level) + 1))
 }
 
 retire_old_signer() {
-	eventually baker "set -o pipefail; quorate check | grep 'Take $key off'"
+	eventually baker "set -o pipefail; quorate check | grep 'import secret key'"
 	on baker "rm $dependency; systemctl daemon-reload"
 
 	# The operator overlooks the first step, until the check fails.
 	type_in baker 'sudo systemctl disable --now octez-signatory@main'
 	on baker '! quorate check --json' | grep -o baker_names_unknown_key
-	set_delegates "$aliases"
+	type_in baker 'sudo systemctl start octez-signatory@main'
+	eventually baker 'curl -f 127.0.0.1:6732/authorized_keys'
+
+	type_in baker 'sudo quorate check'
+	type_in baker "sudo $(printed baker '\S*runuser .* import secret key .*')"
+	type_in baker 'sudo systemctl stop octez-signatory@main'
 	restart_baker
+	# octez-manager pays the rewards of the first delegate.
+	on baker "grep 'DELEGATES_ARGS=$key ' $settings"
 }
 
 create_machines
@@ -65,7 +84,7 @@ bake_with_signatory
 
 # Each restart of the baker may cost a level.
 step install_with_new_keys 2 old
-step activate 0
+step activate 1
 step retire_old_signer 1
 reboot_baker_host
 echo

@@ -364,10 +364,10 @@ impl<'a> WalletClient<'a> {
         names
     }
 
-    /// Returns how a command line would name a key: by its alias, or else by its address.
-    pub(crate) fn name_of(&self, key: PublicKeyHash) -> String {
-        let known = self.aliases.iter().find(|alias| alias.key == key);
-        known.map_or_else(|| key.to_string(), |alias| alias.name.clone())
+    /// Returns a key's alias. That is outside text, so quote it in messages.
+    pub(crate) fn alias_of(&self, key: PublicKeyHash) -> Option<&str> {
+        let alias = self.aliases.iter().find(|alias| alias.key == key)?;
+        Some(&alias.name)
     }
 
     /// Resolves an alias or an address.
@@ -464,8 +464,8 @@ impl<'a> WalletClient<'a> {
 
     /// Returns the alias under which to import a key.
     pub(crate) fn alias_for(&self, key: PublicKeyHash) -> String {
-        let known = self.aliases.iter().find(|alias| alias.key == key);
-        known.map_or_else(|| format!("quorate-{key}"), |alias| alias.name.clone())
+        self.alias_of(key)
+            .map_or_else(|| format!("quorate-{key}"), str::to_owned)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Finds out whether a remote signer that a baker depends on is still there.
+//! Interprets the URI of a remote signer that a baker depends on, and finds out whether that signer
+//! is still there.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -7,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use reqwest::Url;
+use tezos::PublicKeyHash;
 
 use super::octez::Program;
 
@@ -59,12 +61,38 @@ impl fmt::Display for SignerSocket {
     }
 }
 
+/// Returns the URI under which a wallet reaches `key` in a default remote signer. If the signer's
+/// own URI contains credentials, the operator has to fill it in.
+pub(crate) fn printable_key_uri(signer: &str, key: PublicKeyHash) -> String {
+    if signer.starts_with("unix:") {
+        return format!("{signer}?pkh={key}");
+    }
+    if signer.contains(['@', '?']) {
+        return format!("SIGNER_URL/{key}");
+    }
+    format!("{}/{key}", signer.trim_end_matches('/'))
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
     use std::os::unix::net::UnixListener;
 
     use super::*;
+
+    #[test]
+    fn a_keys_uri_has_the_form_that_octez_expects_and_no_password() {
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+        for (signer, before_key) in [
+            ("http://127.0.0.1:20090/", "http://127.0.0.1:20090/"),
+            ("tcp://signer:7732", "tcp://signer:7732/"),
+            ("unix:/run/signer", "unix:/run/signer?pkh="),
+            ("https://user:password@signer", "SIGNER_URL/"),
+        ] {
+            let uri = printable_key_uri(signer, key.parse().unwrap());
+            assert_eq!(uri, format!("{before_key}{key}"));
+        }
+    }
 
     #[test]
     fn a_signer_is_down_once_it_stops_listening_on_any_transport() {

@@ -26,6 +26,13 @@ fn stop_signer(host: &BakerHost) {
     host.paste("systemctl stop octez-signatory@main");
 }
 
+/// Returns the command that `quorate check` prints to cache a public key, if any.
+fn printed_import(host: &BakerHost) -> Option<String> {
+    let output = host.check();
+    let line = output.lines().find(|line| line.contains("import secret"))?;
+    Some(line.to_owned())
+}
+
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
 async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
@@ -85,22 +92,44 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     assert_eq!(host.attest(50), "552 quorate");
     assert_contains_all(
         &host.check(),
-        &[
-            "can be turned off",
-            &format!("Take {old} off"),
-            "no longer depends on",
-        ],
+        &["can be turned off", "no longer depends on"],
     );
+    let import = printed_import(&host).unwrap();
 
     stop_signer(&host);
     assert_eq!(host.attest(1), "553 quorate");
     host.check_fails_with("baker_names_unknown_key", &[&old]);
+    assert_eq!(printed_import(&host), None);
     host.paste("systemctl restart $BAKER");
     wait_until(&host, "systemctl show $BAKER | grep -qx ExecMainStatus=1");
 
     restart_baker_with(&host, &format!("{consensus} {companion}"));
     assert_eq!(host.attest(1), "554 quorate");
     assert!(!host.check().contains("command line"));
+
+    // With its public key in the wallet, the old key can stay first in the list of delegates.
+    start_signer(&host);
+    host.paste(&import);
+    stop_signer(&host);
+    restart_baker_with(&host, &format!("{old} {consensus} {companion}"));
+    assert_eq!(host.attest(1), "555 quorate");
+    host.paste("quorate check");
+
+    // The same import would bypass the cluster once it has that key, even if only disabled.
+    host.paste(&format!("{client} forget address old-{old} --force"));
+    start_signer(&host);
+    restart_baker_with(&host, &format!("{old} {consensus} {companion}"));
+    assert_eq!(host.attest(1), "556 quorate");
+    assert_eq!(printed_import(&host), Some(import));
+
+    stop_signer(&host);
+    host.paste(&format!(
+        "quorate key import --file /var/lib/octez/signatory/main/secret_keys --name baker &&
+        quorate key enroll {old} --head $ENDPOINT --yes && quorate key disable {old}"
+    ));
+    start_signer(&host);
+    assert_eq!(host.attest(1), "557 quorate");
+    assert_eq!(printed_import(&host), None);
 }
 
 #[tokio::test]

@@ -231,7 +231,7 @@ pub(crate) async fn check(
     }
     for client in &clients {
         if bakers.evidence.is_connected(client) {
-            replaced_signer::check_is_replaced(report, inventory, client);
+            replaced_signer::check_is_replaced(report, inventory, client).await;
         } else {
             replaced_signer::check_is_running(report, inventory, client);
         }

@@ -1,11 +1,10 @@
 //! Checks for leftovers in a baker's settings that work today, but will stop it later.
 
 use reqwest::Url;
-use status::Severity;
 use status::phrasing::join_with_and;
+use status::{Severity, manual};
 
 use super::finding::{Finding, LocalCode};
-use super::needed_keys::where_keys_are_listed;
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
@@ -108,14 +107,14 @@ async fn names_unknown_keys(
         join_with_and(names.iter().map(|name| format!("{name:?}")))
     );
     let remedy = match baker.default_signer_url() {
-        Some(_) => "make sure that its default remote signer is running and has that key",
+        Some(_) => "start its default remote signer, and run `quorate check` again",
         None => "import it into the wallet again",
     };
     let fix = format!(
-        "It will fail at its next restart or protocol change. Remove any retired key from its \
-         command line and restart it; see {}. If it still needs the key, run `quorate connect` for \
-         a key that is in Quorate. For any other, {remedy}.",
-        where_keys_are_listed()
+        "It will fail at its next restart or protocol change. For a key that is in Quorate, run \
+         `quorate connect`. For any other, {remedy}. If the key is retired and its signer is gone \
+         for good, see {}.",
+        manual::section("install", "Retire the old signer")
     );
     Some(Finding::new(LocalCode::BakerNamesUnknownKey, Severity::Soon, diagnosis).with_fix(fix))
 }

@@ -7,6 +7,7 @@ use node::facts::RosterKey;
 use rules::state::KeyRole;
 use status::phrasing::join_with_and;
 use status::{Severity, manual};
+use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -81,10 +82,12 @@ fn check_command_line(
     for key in &client.keys_elsewhere {
         let is_usable = client.can_sign_with(key.hash) || baker.default_signer_url().is_some();
         if key.pending.is_none() && is_usable && !named.contains(&key.hash) {
+            let name = client
+                .alias_of(key.hash)
+                .map_or_else(|| key.hash.to_string(), shell_quote);
             let diagnosis = format!(
-                "The command line of {} omits {}, which is still active",
-                baker.name(),
-                client.name_of(key.hash)
+                "The command line of {} omits {name}, which is still active",
+                baker.name()
             );
             let finding = Finding::new(LocalCode::BakerLacksKey, Severity::Later, diagnosis);
             report.add(finding.with_fix(add_aliases_advice()).advisory());
@@ -114,7 +117,11 @@ fn check_command_line(
         Severity::Nothing
     };
 
-    let aliases = join_with_and(missing.iter().map(|key| client.alias_for(*key)));
+    let aliases = join_with_and(
+        missing
+            .iter()
+            .map(|key| shell_quote(client.alias_for(*key))),
+    );
     let diagnosis = format!(
         "The command line of {} names its keys, but not {aliases}",
         baker.name()
@@ -129,12 +136,8 @@ fn add_aliases_advice() -> String {
     format!(
         "Add each alias that it should bake with, keeping the existing ones, and restart it. Use \
          your installer's setting, because it can undo an edit to the unit; see {}.",
-        where_keys_are_listed()
+        manual::section("baker-host", "Keys on the command line")
     )
-}
-
-pub(super) fn where_keys_are_listed() -> String {
-    manual::section("baker-host", "Keys on the command line")
 }
 
 #[cfg(test)]

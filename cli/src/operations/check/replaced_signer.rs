@@ -8,14 +8,14 @@ use status::{Phase, Severity, manual};
 use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
-use super::needed_keys::where_keys_are_listed;
 use super::report::Report;
 use super::signers::with_stop_command;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::inventory::HostInventory;
+use crate::local::http::get;
 use crate::local::octez::Program;
 use crate::local::old_signer::{active_signers, stored_keys};
-use crate::local::signer_socket::SignerSocket;
+use crate::local::signer_socket::{SignerSocket, printable_key_uri};
 use crate::local::wallets::SigningMethod;
 
 const CONDITION: &str = "you need it for voting, staking, payouts or another baker";
@@ -63,7 +63,7 @@ pub(super) fn check_is_running(
 
 /// Says when the signer can be turned off. The operator may still need it, so this never fails the
 /// check. Call it only for a wallet whose baker is known to be connected.
-pub(super) fn check_is_replaced(
+pub(super) async fn check_is_replaced(
     report: &mut Report,
     inventory: &HostInventory,
     client: &WalletClient<'_>,
@@ -73,10 +73,17 @@ pub(super) fn check_is_replaced(
         return;
     }
 
-    for key in keys_in_other_signers(inventory, client).into_keys() {
+    // A baker that couldn't restart has a finding of its own, and its signer is already gone.
+    let can_restart = client
+        .running_bakers()
+        .all(|baker| client.unknown_keys_named_by(baker).is_empty());
+
+    for (key, uri) in keys_in_other_signers(inventory, client) {
         // The baker needs the signer at startup only for a key that its wallet lacks.
         if !client.can_sign_with(key) {
-            report.add(still_named(client, key));
+            if can_restart && is_outside_quorate(inventory, key, uri).await {
+                report.add(needs_cached_key(client, key, uri));
+            }
             continue;
         }
 
@@ -88,7 +95,8 @@ pub(super) fn check_is_replaced(
         let Some(signer) = signer else {
             report.note(format!(
                 "Your baker's active keys are all in Quorate, so the old signer of {key} can be \
-                 off, unless {CONDITION}."
+                 off, unless {CONDITION}. Follow {}.",
+                retirement_steps()
             ));
             continue;
         };
@@ -108,21 +116,50 @@ pub(super) fn check_is_replaced(
     }
 }
 
-fn still_named(client: &WalletClient<'_>, key: PublicKeyHash) -> Finding {
-    let name = client.name_of(key);
+/// Returns whether every cluster confirms that it lacks a key, and isn't the signer at `uri`.
+///
+/// A wallet that reaches one of Quorate's keys through another signer could double sign. Our records
+/// can't rule that out, because the key may have been enrolled since the last `connect`.
+async fn is_outside_quorate(inventory: &HostInventory, key: PublicKeyHash, uri: &str) -> bool {
+    for connection in &inventory.connections {
+        let frontend = connection.frontend();
+        let response = get(&format!("{}/keys/{key}", frontend.url), None).await;
+        let lacks_key = response.is_ok_and(|response| response.status == 404);
+        if !lacks_key || frontend.is_at(uri.trim_end_matches('/')) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Importing a remote key stores its public key in the wallet, which is all that the baker needs
+/// to start. Taking the key off the command line would work too, but octez-manager treats the first
+/// key there as the baker's address when it pays rewards.
+fn needs_cached_key(client: &WalletClient<'_>, key: PublicKeyHash, signer: &str) -> Finding {
     let diagnosis = format!(
         "Quorate has taken over, so the old signer of {key} can be turned off once your baker no \
-         longer names that key"
+         longer depends on it"
     );
-    let fix = format!(
-        "Take {name} off your baker's command line, unless another delegate uses that key; see {}. \
-         Keep the key itself, which may be your manager key. Once the baker's unit no longer \
-         depends on the signer (see {}), turn that signer off, unless {CONDITION}. Finally, restart \
-         your baker, and run `quorate check` again.",
-        where_keys_are_listed(),
-        manual::section("install", "Retire the old signer")
+    let advice = format!(
+        "Your baker asks that signer for the public key at every start. Cache the key in the \
+         wallet while the signer is running, and then follow {}. Leave the baker's list of keys as \
+         it is, because your installer may use it for payouts. Run this {}",
+        retirement_steps(),
+        client.where_to_run()
     );
-    Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis).with_fix(fix)
+
+    // `--force` lets the import complete a watch-only alias, which the baker may be naming.
+    let alias = client
+        .alias_of(key)
+        .map_or_else(|| format!("old-{key}"), str::to_owned);
+    let uri = printable_key_uri(signer, key);
+    let import = client.command(["import", "secret", "key", &alias, &uri, "--force"]);
+    Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis)
+        .with_command(advice, import.text())
+}
+
+fn retirement_steps() -> String {
+    manual::section("install", "Retire the old signer")
 }
 
 /// Returns the keys that a wallet's bakers request from another signer, each with that signer's URI.

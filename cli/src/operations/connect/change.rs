@@ -197,8 +197,8 @@ impl<'a> Change<'a> {
             {
                 return Some(format!(
                     "The baker in {} would not start again, because its wallet lacks {name:?}. \
-                     If that key is retired, remove it from its command line. Otherwise, check its \
-                     signer.",
+                     Check the signer of that key. If the key is retired and its signer is gone \
+                     for good, remove it from the baker's command line.",
                     baker.name()
                 ));
             }
