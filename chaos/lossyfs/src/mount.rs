@@ -48,6 +48,9 @@ pub enum Unavailable {
     /// `fusermount3` is missing, and only root can mount without it.
     #[error("fusermount3 was not found; install the fuse3 package, or run as root")]
     Helper,
+    /// `fusermount3` would mount, but it can't unmount without this link, which is created at boot.
+    #[error("/etc/mtab is missing; run `ln -s /proc/self/mounts /etc/mtab` as root")]
+    MountTable,
     /// Everything is installed, but the system refuses the mount.
     #[error("cannot mount a FUSE file system: {0}; a container needs `--cap-add SYS_ADMIN`")]
     Forbidden(io::Error),
@@ -73,11 +76,16 @@ fn check_installed() -> Result<(), Unavailable> {
         .open("/dev/fuse")
         .map_err(Unavailable::Device)?;
 
-    if rustix::process::geteuid().is_root() || has_fusermount() {
-        Ok(())
-    } else {
-        Err(Unavailable::Helper)
+    if rustix::process::geteuid().is_root() {
+        return Ok(());
     }
+    if !has_fusermount() {
+        return Err(Unavailable::Helper);
+    }
+    if !Path::new("/etc/mtab").exists() {
+        return Err(Unavailable::MountTable);
+    }
+    Ok(())
 }
 
 fn has_fusermount() -> bool {
