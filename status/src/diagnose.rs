@@ -7,6 +7,7 @@
 //! out, because their fixes would send the operator in the wrong direction.
 
 mod activation;
+pub(crate) mod allowance;
 pub(crate) mod attestations;
 pub(crate) mod bakers;
 mod balancers;
@@ -33,7 +34,6 @@ use tezos::PublicKeyHash;
 pub(crate) use self::activation::{activation, activation_notice};
 pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
-pub use self::losses::DAL_ADVICE;
 pub use self::nodes::unknown_members_fix;
 pub use self::registration::diagnose_unused_companion;
 use crate::indexed_facts::IndexedFacts;

@@ -3,6 +3,7 @@
 //! Times are expressed as ages, so nothing here needs a clock. `--json` prints every field that
 //! serde doesn't skip, so their serialized names can't be changed or removed.
 
+mod allowance;
 mod dal;
 mod key;
 mod misses;
@@ -17,6 +18,7 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
+pub use self::allowance::{Allowance, Allowances, AttestationSlots, CycleReadings};
 pub use self::dal::{DalParticipation, DalSlots};
 pub use self::key::{Activation, Delegate, DelegateKey, KeyFacts};
 pub use self::misses::{BakerMisses, LostBlocks, RecentMisses};

@@ -248,6 +248,12 @@ impl Evidence<'_> {
         if let Some(key) = self.working_key() {
             return self.signing(key, problems.first());
         }
+        if self.key_with(Activity::WithoutRights).is_some() {
+            return warning(
+                "your baker has no rights in this cycle",
+                "Quorate is ready, but there is nothing to sign",
+            );
+        }
         match problems
             .iter()
             .find(|problem| problem.code == Code::Migrating)

@@ -28,13 +28,12 @@ pub mod text;
 pub use alerting::{AlertState, Topic, severity_labels};
 pub use diagnose::bakers::LAG_LEVELS_MAX;
 pub use diagnose::{
-    DAL_ADVICE, diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix,
-    voting_command,
+    diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
 };
 pub use facts::{
-    Activation, BLOCK_TIME_S, BakerMisses, DalParticipation, DalSlots, Delegate, DelegateKey,
-    Facts, KeyFacts, LostBlocks, NodeFacts, NodeReport, RecentMisses, Role, StuckReason,
-    UnreachableReason,
+    Activation, Allowance, Allowances, AttestationSlots, BLOCK_TIME_S, BakerMisses, CycleReadings,
+    DalParticipation, DalSlots, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks, NodeFacts,
+    NodeReport, RecentMisses, Role, StuckReason, UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};

@@ -121,12 +121,6 @@ impl Problem {
         matches!(self.code, Code::BakerSilent | Code::Missed)
     }
 
-    /// Returns whether the baker is missing only its DAL slots. Aspects aren't serialized, but this is
-    /// the only loss that is advisory.
-    pub const fn is_dal_stall(&self) -> bool {
-        matches!(self.code, Code::Missed) && self.is_advisory
-    }
-
     /// Returns whether `/baking` fails and the monitoring pings stop.
     pub fn stops_baking(&self) -> bool {
         self.severity <= Severity::Now

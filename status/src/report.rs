@@ -15,7 +15,7 @@ use crate::diagnose::{activation, activation_notice, bakers, diagnose, load_bala
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::count_noun;
 use crate::{
-    Activation, Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason,
+    Activation, Allowances, Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason,
     RejectedRequest, Severity,
 };
 
@@ -225,6 +225,9 @@ pub struct KeyCycleStats {
     pub missed: Option<u32>,
     pub blocks: u32,
     pub blocks_due: Option<u32>,
+    /// How many of the cycle's allowed misses the delegate has used.
+    #[serde(default)]
+    pub allowance: Allowances,
     /// With redundant bakers, the last level signed for each baker's authorized key.
     #[serde(default)]
     pub bakers: BTreeMap<PublicKeyHash, Level>,
@@ -247,6 +250,7 @@ impl KeyCycleStats {
             missed: key.missed_attestations,
             blocks: key.blocks,
             blocks_due: key.blocks_due,
+            allowance: key.allowances,
             bakers: key.last_level_by_baker.clone(),
             denunciations: key.denunciations,
             other_signer: reason_for_stop(key).cloned(),

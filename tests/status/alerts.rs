@@ -10,6 +10,7 @@ use cli::dev::ports::Ports;
 use node::http_client;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_kit::octez_node::MockOctezNode;
 use test_kit::wait_for;
 use tezos::Curve;
 use tokio::io::AsyncReadExt as _;
@@ -17,7 +18,7 @@ use tokio::net::TcpListener;
 
 use crate::keys::redundant_bakers::{Baker, wait_for_page};
 use crate::status::outages;
-use crate::support::world::{PATIENCE, World, attestation, directory, level_round};
+use crate::support::world::{CHAIN, PATIENCE, World, attestation, directory, level_round};
 
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
 const TESTS: &str = include_str!("alerts.yaml");
@@ -107,12 +108,20 @@ impl Drop for Monitor {
 #[tokio::test]
 #[ignore = "needs prometheus"]
 async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
-    let settings =
-        "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
-    let world = World::with(&[Curve::Ed25519], settings).await;
+    let chain = MockOctezNode::start(CHAIN, 1);
+    let settings = format!(
+        "audit_file = 'audit.jsonl'\npower = 'system'\noctez_node = '{}'\n\
+         times.witness_interval_ms = 100",
+        chain.head()
+    );
+    let world = World::with(&[Curve::Ed25519], settings.leak()).await;
 
-    // Some series only appear after a signature, or once a key has two bakers.
+    // Some series only appear for a known baker, after a signature, or once a key has two bakers.
     let key = world.key(Curve::Ed25519);
+    chain.facts().baker = Some((key.hash(), key.hash()));
+    for id in 1..=3 {
+        wait_for_page(&world, id, "/metrics", "quorate_reward_lost{").await;
+    }
     let message = attestation(&key, level_round(1, 0), 0);
     world.try_sign(&[1], &key, &message).await.signature();
     wait_for_page(&world, 1, "/nodes", r#""log_format":4"#).await;

@@ -39,9 +39,9 @@ pub(crate) enum Signatures {
     Elsewhere,
     /// The key used to attest, but has stopped.
     Lapsed,
-    /// The key has never attested, so it may have no rights yet. The cluster itself reports missed
-    /// attestations.
-    NeverAttested,
+    /// The key has no rights in this cycle, or has never attested and so may have none yet. The
+    /// cluster itself reports missed attestations.
+    NothingDue,
 }
 
 /// If a baker's keys have different verdicts, the first one in this order applies.
@@ -88,7 +88,7 @@ pub(crate) fn judge(baker: BakerState, keys: &[Signatures]) -> Verdict {
     }
 
     // No key is expected to attest yet, but a stopped, cut-off or stale baker still needs fixing.
-    let verdict = judge_key(baker, Signatures::NeverAttested);
+    let verdict = judge_key(baker, Signatures::NothingDue);
     if matches!(
         verdict,
         Verdict::WaitingForBaker | Verdict::WaitingForRequest
@@ -192,12 +192,12 @@ mod tests {
             ),
             (
                 running(60, true, false),
-                Signatures::NeverAttested,
+                Signatures::NothingDue,
                 Verdict::NeedsRestart,
             ),
             (
                 running(60, false, true),
-                Signatures::NeverAttested,
+                Signatures::NothingDue,
                 Verdict::CutOff,
             ),
             (
@@ -217,7 +217,7 @@ mod tests {
             ),
             (
                 running(9000, false, false),
-                Signatures::NeverAttested,
+                Signatures::NothingDue,
                 Verdict::WaitingForRequest,
             ),
             (
@@ -237,7 +237,7 @@ mod tests {
             ),
             (
                 BakerState::NotFound,
-                Signatures::NeverAttested,
+                Signatures::NothingDue,
                 Verdict::WaitingForBaker,
             ),
         ] {
@@ -252,7 +252,7 @@ mod tests {
             judge(running(60, false, false), &[]),
             Verdict::WaitingForActivation
         );
-        let one_of_two = [signed(5), Signatures::NeverAttested];
+        let one_of_two = [signed(5), Signatures::NothingDue];
         assert_eq!(
             judge(running(60, true, false), &one_of_two),
             Verdict::NeedsRestart

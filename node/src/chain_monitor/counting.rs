@@ -133,6 +133,7 @@ impl<'a> Counter<'a> {
             configured_delegate: self.config.baker,
             position,
             now_s: self.cluster.now().as_secs(),
+            minute: self.config.times.minute(),
             shared: SharedResponses::default(),
         })
     }
@@ -156,6 +157,7 @@ impl<'a> Counter<'a> {
         };
 
         let mut tally = previous.clone();
+        tally.earliest_attestation = tally.earliest_attestation.or(key.last_attestation);
         tally.set_time(now_s);
         if tally.period != previous.period {
             miss_log::totals(&previous, hash);
@@ -335,6 +337,11 @@ impl<'a> Counter<'a> {
             version,
             // If all nodes were off, the outage began around the key's last attestation.
             misses_counted_below: activity.attestations.unknown_through(),
+            // The baker may have attested again in the moment since this node became the leader.
+            earliest_attestation: activity
+                .attestations
+                .unknown_through()
+                .filter(|_| activity.last_attestation.is_some()),
             ..Tally::new(chain, now_s, is_partial)
         };
         Some((tally, activity))

@@ -27,6 +27,10 @@ pub(super) async fn refresh(
         Some((known, _)) => known,
         None => match previous_cycle(node, head, baker).await {
             Ok(previous) => previous,
+            // A snapshot import removes the history, and can break the DAL node at the same time.
+            Err(_) if has_attested_in_earlier_cycle(tally, head) => {
+                DalParticipation::assumed_in(head.cycle.saturating_sub(1))
+            }
             // Retry at the next reading, unless this cycle shows that the baker uses the DAL.
             Err(error) if error.may_be_transient() && slots.attested == 0 => return,
             Err(_) => DalParticipation::default(),
@@ -34,6 +38,16 @@ pub(super) async fn refresh(
     };
     participation.record(slots, key.last_attestation);
     tally.dal = Some((participation, tally.head_at_s));
+    if let Some(readings) = &mut tally.cycle_readings {
+        readings.record_dal(head.level, slots);
+    }
+}
+
+/// A new installation hasn't, and must get no alert just because it has no DAL node.
+fn has_attested_in_earlier_cycle(tally: &Tally, head: CyclePosition) -> bool {
+    tally
+        .earliest_attestation
+        .is_some_and(|level| level.get() < head.cycle_start())
 }
 
 /// After an outage or a key rotation, only the previous cycle may show that the baker uses the DAL.

@@ -106,6 +106,12 @@ impl MissTracker {
         let mut misses = result?;
         record_levels(tally, key, &misses);
 
+        // Misses from before a cycle without rights must not suggest an outage when rights return.
+        if tally.has_no_rights() {
+            tally.recent_misses = RecentMisses::default();
+            tally.missed_after_s = 0;
+        }
+
         // The tally has absorbed the intended misses, so they won't look new later.
         if self.may_be_observation_period {
             misses.count = 0;

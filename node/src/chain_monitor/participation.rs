@@ -53,7 +53,8 @@ pub(super) struct Participation<'a> {
 impl Participation<'_> {
     /// Updates the tally's count. This needs more than one RPC only if the count has changed.
     pub(super) async fn refresh(&self, tally: &mut Tally, now_s: u64) -> Result<Misses, Unusable> {
-        let count = self.node.missed_levels(self.baker).await?;
+        let counts = self.node.attestation_counts(self.baker).await?;
+        let count = counts.missed_levels;
         let known = tally.missed.map(|missed| missed.levels);
 
         let mut misses = Misses::default();
@@ -72,6 +73,13 @@ impl Participation<'_> {
                 .await;
         }
 
+        if let Some((readings, head)) = tally.cycle_readings.as_mut().zip(tally.head) {
+            // Earlier readings may be another baker's.
+            if known.is_none() {
+                readings.record_attestations(head, None);
+            }
+            readings.record_attestations(head, counts.slots());
+        }
         tally.set_missed(count, now_s);
         tally.misses_counted_below = tally.head;
         Ok(misses)

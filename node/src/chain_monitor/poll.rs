@@ -4,9 +4,10 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rules::change::RECENT_LEVELS;
-use status::{Delegate, DelegateKey};
+use status::{CycleReadings, Delegate, DelegateKey};
 use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
 use tokio::sync::{Mutex, OnceCell};
@@ -57,6 +58,8 @@ pub(super) struct Poll<'a> {
     pub(super) configured_delegate: Option<PublicKeyHash>,
     pub(super) position: CyclePosition,
     pub(super) now_s: u64,
+    /// The length of a minute, which tests shorten.
+    pub(super) minute: Duration,
     pub(super) shared: SharedResponses,
 }
 
@@ -117,9 +120,34 @@ impl Poll<'_> {
                 tally.activation_level = self.activation_level(tally, key.hash).await;
             }
         }
-        if is_due {
+
+        let readings = tally
+            .cycle_readings
+            .get_or_insert_with(|| CycleReadings::new(self.position.cycle_start()));
+        if is_due && readings.length.is_none() {
+            readings.length = self.cycle_length().await;
+        }
+
+        // Polls pause while octez-node is down. If we counted them, one that keeps failing would
+        // let each DAL reading expire before the next.
+        let is_dal_due = match tally.dal {
+            Some((_, read_at_s)) => self.is_refresh_due(read_at_s),
+            None => is_due,
+        };
+        if is_dal_due {
             dal::refresh(self.node, self.position, tally, key).await;
         }
+    }
+
+    /// Returns whether this is the poll that comes closest to [`REFRESH_MINUTES`] after a reading.
+    fn is_refresh_due(&self, read_at_s: u64) -> bool {
+        let age = Duration::from_secs(self.now_s.saturating_sub(read_at_s));
+        age.saturating_add(self.minute.div_f64(2.0)) >= self.minute.saturating_mul(REFRESH_MINUTES)
+    }
+
+    async fn cycle_length(&self) -> Option<u32> {
+        let fetch = || async { self.node.cycle_length().await.ok() };
+        *self.shared.cycle_length.get_or_init(fetch).await
     }
 
     async fn scheduled_protocols(&self) -> ScheduledProtocols {
@@ -194,8 +222,7 @@ impl Poll<'_> {
 
     async fn activation_level(&self, tally: &Tally, key: PublicKeyHash) -> Option<Level> {
         let cycle = tally.registration.as_ref()?.activation_cycle(key)?;
-        let fetch = || async { self.node.cycle_length().await.ok() };
-        let cycle_length = (*self.shared.cycle_length.get_or_init(fetch).await)?;
+        let cycle_length = self.cycle_length().await?;
 
         let offset = cycle
             .checked_sub(self.position.cycle)?
@@ -228,7 +255,7 @@ impl Poll<'_> {
         }
 
         // This RPC only succeeds if the key is itself a delegate.
-        if self.node.missed_levels(key.hash).await.is_ok() {
+        if self.node.attestation_counts(key.hash).await.is_ok() {
             return Some(key.hash);
         }
         self.search_attestations(tally, key, cache).await
@@ -345,6 +372,7 @@ mod tests {
             configured_delegate: None,
             position: serde_json::from_value(position).unwrap(),
             now_s: 0,
+            minute: Duration::ZERO,
             shared: SharedResponses::default(),
         };
         let mut tally = Tally::new(ChainId::MAINNET, 0, false);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateRef;
 use rules::state::{Chains, EnrolledKey};
-use status::{BakerMisses, Delegate, KeyFacts};
+use status::{Allowances, BakerMisses, CycleReadings, DalParticipation, Delegate, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
@@ -97,7 +97,15 @@ impl Sources<'_> {
             lost_blocks: tally
                 .and_then(|tally| tally.lost_blocks.clone())
                 .map(|(lost, found_at_s)| (lost, self.age_s(found_at_s))),
-            is_dal_stalled: tally.is_some_and(|tally| self.is_dal_stalled(tally)),
+            is_dal_stalled: tally
+                .and_then(|tally| self.dal_participation(tally))
+                .is_some_and(|participation| participation.has_stopped()),
+            allowances: tally
+                .map(|tally| self.allowances(tally))
+                .unwrap_or_default(),
+            has_no_rights: tally
+                .and_then(|tally| self.cycle_readings(tally))
+                .is_some_and(CycleReadings::has_no_rights),
             denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
@@ -134,12 +142,30 @@ impl Sources<'_> {
         tally.baker_misses.filter(|_| self.is_current(counted_at_s))
     }
 
-    fn is_dal_stalled(&self, tally: &Tally) -> bool {
-        // Without new readings, nothing could clear the problem.
-        let stale_after_s = self.stale_after_s.saturating_mul(REFRESH_MINUTES.into());
-        tally.dal.is_some_and(|(participation, read_at_s)| {
-            participation.has_stopped() && self.age_s(read_at_s) < stale_after_s
-        })
+    fn dal_participation(&self, tally: &Tally) -> Option<DalParticipation> {
+        let (participation, read_at_s) = tally.dal?;
+        self.still_holds(read_at_s).then_some(participation)
+    }
+
+    fn cycle_readings<'t>(&self, tally: &'t Tally) -> Option<&'t CycleReadings> {
+        let read_at_s = tally.missed?.at_s;
+        tally
+            .cycle_readings
+            .as_ref()
+            .filter(|_| self.still_holds(read_at_s))
+    }
+
+    fn allowances(&self, tally: &Tally) -> Allowances {
+        let Some(readings) = self.cycle_readings(tally) else {
+            return Allowances::default();
+        };
+
+        let uses_dal = self
+            .dal_participation(tally)
+            .is_some_and(|participation| participation.uses_dal());
+        let mut allowances = readings.allowances();
+        allowances.dal.take_if(|_| !uses_dal);
+        allowances
     }
 
     fn has_lost_miss_count(&self, tally: &Tally) -> bool {
@@ -190,6 +216,12 @@ impl Sources<'_> {
 
     const fn is_current(&self, at_s: u64) -> bool {
         self.age_s(at_s) < self.stale_after_s
+    }
+
+    /// Returns whether a verdict on the cycle's rewards still applies. It must outlast a restart of
+    /// octez-node, but without new readings, nothing else could clear its problem.
+    fn still_holds(&self, read_at_s: u64) -> bool {
+        self.age_s(read_at_s) < self.stale_after_s.saturating_mul(REFRESH_MINUTES.into())
     }
 }
 

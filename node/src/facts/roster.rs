@@ -76,6 +76,9 @@ pub struct RosterKey {
     /// it.
     #[serde(default)]
     pub never_attests: bool,
+    /// Whether its delegate has no rights in this cycle. Versions up to 0.11.0 don't report it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_rights: bool,
     /// Recently attested levels, newest first.
     pub attested: Vec<Level>,
     /// The seconds since the last attestation.
@@ -124,6 +127,7 @@ impl RosterKey {
             authorized_keys: key.policy.authorized_keys.clone(),
             bakers,
             shared,
+            has_no_rights: key.has_no_rights,
             // Octez signs text as a `failing_noop` operation. Whatever the policy allows, threshold
             // keys can't sign operations, and neither can most hardware signers.
             signs_text: key.policy.operations.contains(&OperationName::FailingNoop)

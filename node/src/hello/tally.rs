@@ -5,7 +5,9 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
-use status::{BakerMisses, DalParticipation, Delegate, DelegateKey, LostBlocks, RecentMisses};
+use status::{
+    BakerMisses, CycleReadings, DalParticipation, Delegate, DelegateKey, LostBlocks, RecentMisses,
+};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -98,6 +100,13 @@ pub(crate) struct Tally {
     /// The key's last attestation, if octez-node no longer has the block that names its delegate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pruned_attestation: Option<Level>,
+    /// The delegate's slots in the current cycle. Versions up to 0.11.0 neither send nor keep this
+    /// field or the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cycle_readings: Option<CycleReadings>,
+    /// The earliest level that the key is known to have attested in this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) earliest_attestation: Option<Level>,
 }
 
 /// A streak of attestations that the chain counted as missed even though the key was signing.
@@ -197,12 +206,21 @@ impl Tally {
             delegate_keys_error: None,
             dal: None,
             pruned_attestation: None,
+            cycle_readings: None,
+            earliest_attestation: None,
         }
     }
 
     /// Returns the key's delegate, or else the baker that has yet to register the key.
     pub(crate) fn baker(&self) -> Option<PublicKeyHash> {
         self.delegate_address.or(self.unlisted_by)
+    }
+
+    /// Returns whether the last reading showed that the delegate has no rights in this cycle.
+    pub(crate) fn has_no_rights(&self) -> bool {
+        self.cycle_readings
+            .as_ref()
+            .is_some_and(CycleReadings::has_no_rights)
     }
 
     /// Resets the counts at midnight UTC. A tally that counts by cycle falls back to dates only
@@ -253,6 +271,7 @@ impl Tally {
         self.attestations = LevelCounter::starting_at(first_level);
         self.blocks = LevelCounter::starting_at(first_level);
         self.blocks_missed = None;
+        self.cycle_readings = None;
         // The chain's count restarts with the cycle. With `None` instead of zero, the cycle's first
         // misses could be taken for a baseline.
         if let Some(missed) = &mut self.missed {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use status::DalSlots;
+use status::{AttestationSlots, DalSlots};
 use tezos::{Level, PublicKeyHash};
 
 use super::attestations::{lacks_metadata, signed_by};
@@ -44,15 +44,39 @@ struct Constants {
     blocks_per_cycle: u32,
 }
 
+/// A delegate's attestations in the current cycle.
 #[derive(Deserialize)]
-struct Participation {
-    missed_levels: u32,
+pub(crate) struct AttestationCounts {
+    pub(crate) missed_levels: u32,
+    // A later protocol may change these, which must not keep us from counting the missed levels.
+    #[serde(default)]
+    expected_cycle_activity: Value,
+    #[serde(default)]
+    minimal_cycle_activity: Value,
+    #[serde(default)]
+    missed_slots: Value,
+}
+
+impl AttestationCounts {
+    /// Returns `None` if a figure is missing.
+    pub(crate) fn slots(&self) -> Option<AttestationSlots> {
+        let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
+
+        let expected = number(&self.expected_cycle_activity)?;
+        Some(AttestationSlots {
+            expected,
+            allowed: expected.checked_sub(number(&self.minimal_cycle_activity)?)?,
+            missed: number(&self.missed_slots)?,
+        })
+    }
 }
 
 #[derive(Deserialize)]
 struct DalCounts {
     delegate_attested_dal_slots: u32,
     delegate_attestable_dal_slots: u32,
+    #[serde(default)]
+    denounced: Value,
 }
 
 #[derive(Deserialize)]
@@ -83,13 +107,17 @@ impl OctezNode {
         Ok(constants.blocks_per_cycle)
     }
 
-    /// Returns how many attestations a delegate has missed in the current cycle.
-    pub(crate) async fn missed_levels(&self, delegate: PublicKeyHash) -> Result<u32, OctezError> {
-        let path = format!("{HEAD}/context/delegates/{delegate}/participation");
-        Ok(self.get::<Participation>(&path).await?.missed_levels)
+    pub(crate) async fn attestation_counts(
+        &self,
+        delegate: PublicKeyHash,
+    ) -> Result<AttestationCounts, OctezError> {
+        self.get(&format!(
+            "{HEAD}/context/delegates/{delegate}/participation"
+        ))
+        .await
     }
 
-    /// Returns what [`Self::missed_levels`] was when `block` was the head.
+    /// Returns how many attestations a delegate had missed in its cycle when `block` was the head.
     pub(crate) async fn missed_levels_at(
         &self,
         delegate: PublicKeyHash,
@@ -97,7 +125,7 @@ impl OctezNode {
     ) -> Result<u32, OctezError> {
         let path =
             format!("/chains/main/blocks/{block}/context/delegates/{delegate}/participation");
-        Ok(self.get::<Participation>(&path).await?.missed_levels)
+        Ok(self.get::<AttestationCounts>(&path).await?.missed_levels)
     }
 
     /// Returns a delegate's DAL slots as of `block`, which must belong to `cycle`.
@@ -114,6 +142,7 @@ impl OctezNode {
             cycle,
             attested: counts.delegate_attested_dal_slots,
             attestable: counts.delegate_attestable_dal_slots,
+            is_denounced: counts.denounced == true,
         })
     }
 

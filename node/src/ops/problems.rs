@@ -1,4 +1,4 @@
-//! Exports the problem list and the progress of redundant bakers as metrics.
+//! Exports the problem list, the cycle's allowances and the progress of redundant bakers as metrics.
 
 use std::fmt;
 use std::sync::Weak;
@@ -23,6 +23,7 @@ impl Collector for ProblemMetric {
             .unwrap_or_default();
 
         encode_baker_levels(&mut encoder, &status)?;
+        encode_allowances(&mut encoder, &status)?;
         encode_problems(&mut encoder, &status)?;
         encode_severities(&mut encoder, &status)
     }
@@ -44,6 +45,30 @@ fn encode_baker_levels(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> 
 
     let help = "Last level signed for each baker of a key with several authorized keys";
     family(encoder, "baker_level", help, samples)
+}
+
+/// An unknown allowance has no series, because 0 would mean that the rewards are safe.
+fn encode_allowances(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt::Result {
+    let allowances = || {
+        status.keys.iter().flat_map(|stats| {
+            stats.allowance.by_reward().map(|(reward, allowance)| {
+                let labels = vec![
+                    ("key", stats.key.to_string()),
+                    ("reward", reward.to_owned()),
+                ];
+                (labels, allowance)
+            })
+        })
+    };
+
+    let used =
+        allowances().map(|(labels, allowance)| (labels, f64::from(allowance.used_percent) / 100.0));
+    let help = "Share of the current cycle's allowed misses that the key's baker has used";
+    family(encoder, "allowance_used_ratio", help, used)?;
+
+    let lost = allowances().map(|(labels, allowance)| (labels, i64::from(allowance.is_lost)));
+    let help = "1 if the key's baker has lost this reward for the current cycle";
+    family(encoder, "reward_lost", help, lost)
 }
 
 fn encode_problems(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> fmt::Result {

@@ -17,6 +17,7 @@
 use tezos::{Kind, Level};
 
 use super::activation::activation_notice;
+use super::allowance;
 use super::refusals::may_be_foreign;
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::duration;
@@ -47,6 +48,8 @@ pub(crate) enum Activity {
     Inactive,
     /// The chain hasn't reached the key's [first level](rules::state::Chains).
     Observing,
+    /// The key has attested before, but its delegate has no rights in this cycle.
+    WithoutRights,
     /// Rights have passed since the key's last attestation.
     Stopped,
     /// Recent attestations weren't signed or included. [`has_resumed`] and [`is_overdue`] tell
@@ -67,6 +70,9 @@ impl Activity {
     pub(crate) fn of(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Self {
         if !key.is_expected_to_bake() {
             return Self::Inactive;
+        }
+        if key.has_no_rights && key.monitored_signatures().contains_key(&Kind::Attestation) {
+            return Self::WithoutRights;
         }
         if activation_notice(facts, key).is_some() {
             return Self::Observing;
@@ -98,6 +104,7 @@ impl Activity {
 pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
+        Activity::WithoutRights => return Some(allowance::no_rights(key)),
         Activity::Stopped => true,
         // An observation period is shorter than a prolonged gap, so the first level is probably
         // wrong.

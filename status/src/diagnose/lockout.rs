@@ -88,7 +88,7 @@ fn had_nothing_to_sign(
 
     match Activity::of(facts, key) {
         Activity::Stopped => false,
-        Activity::BetweenRights => true,
+        Activity::BetweenRights | Activity::WithoutRights => true,
         // If the first request had been the baker's, the chain would have counted a miss by now.
         // Further requests therefore can't prolong the alarm.
         Activity::Inactive

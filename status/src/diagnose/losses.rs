@@ -1,9 +1,10 @@
-//! Reports the losses that a key's own attestations don't reveal: lost blocks, DAL slots, and what the
-//! baker misses while another signer has its active key. It also reports when losses can't be
-//! counted.
+//! Reports the losses that a key's own attestations don't reveal: lost blocks, a cycle's rewards, and
+//! what the baker misses while another signer has its active key. It also reports when losses can't
+//! be counted.
 //!
 //! **Invariant:** health describes the baker, not only the keys in this cluster.
 
+use super::allowance;
 use super::attestations::{ALERT_MINUTES, ALERT_MISSES, WARNING_MISSES};
 use super::delegate::diagnose_needed_keys;
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
@@ -14,12 +15,6 @@ const ALERT_BLOCKS: u32 = 3;
 /// be weeks away.
 const REPORTED_MINUTES: u64 = 24 * 60;
 
-/// The fix for a [DAL stall](Problem::is_dal_stall).
-pub const DAL_ADVICE: &str = "Check that your DAL node is running and has peers, and that your baker \
-    is connected to it. A tz4 baker also needs its companion key. This problem clears within five \
-    minutes of the next attested slot. If you have turned the DAL off on purpose, this warning ends \
-    by itself after two whole cycles.";
-
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     // Disabling a key is how an operator says that its baker is no longer our concern.
     if !key.enabled {
@@ -29,7 +24,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     lost_blocks(facts, key)
         .into_iter()
         .chain(missed_by_other_signer(facts, key))
-        .chain(dal_stall(key))
+        .chain(allowance::diagnose(key))
         .chain(uncounted(key))
         .collect()
 }
@@ -99,29 +94,6 @@ fn missed_by_other_signer(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
          problem clears after three minutes without a miss.",
     );
     Some(problem.with_aspect("other_signer").with_key(key.hash))
-}
-
-fn dal_stall(key: &KeyFacts) -> Option<Problem> {
-    let baker = key
-        .delegate
-        .as_ref()
-        .filter(|_| key.is_dal_stalled)?
-        .address;
-
-    let diagnosis = format!(
-        "Your baker {baker} has stopped attesting DAL slots, which puts its DAL rewards at risk"
-    );
-    let problem = Problem {
-        // A baker can choose to do without the DAL.
-        is_advisory: true,
-        ..Problem::new(Code::Missed, Severity::Soon, diagnosis)
-    };
-    Some(
-        problem
-            .with_aspect("dal")
-            .with_key(key.hash)
-            .with_fix(DAL_ADVICE),
-    )
 }
 
 fn uncounted(key: &KeyFacts) -> Option<Problem> {

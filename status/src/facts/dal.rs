@@ -24,6 +24,10 @@ pub struct DalSlots {
     /// The slots that the network has attested, and for which the delegate was assigned shards. This
     /// stands still while the DAL has no traffic.
     pub attestable: u32,
+    /// Whether the delegate has been denounced for attesting a trap, which forfeits the cycle's DAL
+    /// rewards. Versions up to 0.11.0 don't report this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_denounced: bool,
 }
 
 /// What successive readings of a delegate's [`DalSlots`] have shown.
@@ -41,6 +45,14 @@ pub struct DalParticipation {
 }
 
 impl DalParticipation {
+    /// Describes a delegate that is assumed to have attested slots in `cycle`.
+    pub fn assumed_in(cycle: u32) -> Self {
+        Self {
+            attested_cycle: Some(cycle),
+            ..Self::default()
+        }
+    }
+
     /// Adds a reading, together with the last level that the delegate's key has attested.
     pub fn record(&mut self, slots: DalSlots, attested_level: Option<Level>) {
         let previous = if slots.cycle == self.slots.cycle {
@@ -73,10 +85,15 @@ impl DalParticipation {
         self.attested_level = attested_level;
     }
 
-    /// Returns whether a delegate that recently took part in the DAL has stopped doing so.
+    /// Returns whether the delegate has recently taken part in the DAL.
+    pub fn uses_dal(&self) -> bool {
+        self.attested_cycle
+            .is_some_and(|cycle| self.slots.cycle <= cycle.saturating_add(ABANDONED_CYCLES))
+    }
+
+    /// Returns whether a delegate that uses the DAL has stopped attesting its slots.
     pub fn has_stopped(&self) -> bool {
-        let is_recent = |cycle: u32| self.slots.cycle <= cycle.saturating_add(ABANDONED_CYCLES);
-        self.is_stalled && self.attested_cycle.is_some_and(is_recent)
+        self.is_stalled && self.uses_dal()
     }
 }
 

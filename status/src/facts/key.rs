@@ -6,6 +6,7 @@ use rules::state::{KeyRole, Policy};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
+use super::allowance::Allowances;
 use super::misses::{BakerMisses, LostBlocks, RecentMisses};
 use crate::{KeyHistory, OtherSignerProof, OwnKey, RejectionStats};
 
@@ -62,6 +63,10 @@ pub struct KeyFacts {
     pub lost_blocks: Option<(LostBlocks, u64)>,
     /// Whether the key's delegate has [stopped attesting DAL slots](crate::DalParticipation).
     pub is_dal_stalled: bool,
+    /// How many of this cycle's allowed misses the key's delegate has used.
+    pub allowances: Allowances,
+    /// Whether the chain has given the key's delegate no rights in this cycle.
+    pub has_no_rights: bool,
     /// The number of pending denunciations of the key's delegate.
     pub denunciations: u32,
     /// Proof that another signer uses the key, and the proof's age in seconds.

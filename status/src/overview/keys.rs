@@ -6,6 +6,7 @@ use rules::state::KeyRole;
 use serde::{Deserialize, Serialize};
 use tezos::{Level, PublicKeyHash};
 
+use crate::diagnose::allowance;
 use crate::phrasing::duration;
 use crate::{BLOCK_TIME_S, KeyCycleStats, KeyFacts, Reason, Status};
 
@@ -20,6 +21,11 @@ pub(crate) struct KeyRow {
     /// The delegate that the key signs for, unless that is the key itself.
     pub(crate) delegate: Option<PublicKeyHash>,
     pub(crate) summary: String,
+    /// Whether the cycle's rewards are safe. Versions up to 0.11.0 don't say.
+    #[serde(default)]
+    pub(crate) allowance: Option<String>,
+    #[serde(default)]
+    pub(crate) has_lost_rewards: bool,
     pub(crate) needs_attention: bool,
     /// One sentence for each kind of message that the key has signed.
     pub(crate) last_signed: Vec<String>,
@@ -80,6 +86,11 @@ impl KeyRow {
                 .map(|delegate| delegate.address)
                 .filter(|address| *address != stats.key),
             summary: stats.text.clone(),
+            allowance: allowance::summary(stats.allowance),
+            has_lost_rewards: stats
+                .allowance
+                .by_reward()
+                .any(|(_, allowance)| allowance.is_lost),
             needs_attention,
             last_signed,
             history: key.and_then(|key| LevelHistory::new(status, key)),

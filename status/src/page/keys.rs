@@ -43,6 +43,9 @@ fn key(key: &KeyRow) -> Markup {
                 span.bad[key.needs_attention] { (with_code(&capitalize(&key.summary))) }
             }
             @if let Some(delegate) = key.delegate { small { "For baker " (delegate) } }
+            @if let Some(allowance) = &key.allowance {
+                p { span.bad[key.has_lost_rewards] { (allowance) } }
+            }
             @if let Some(history) = &key.history { (chart(history)) }
             div.row {
                 small { @for sentence in &key.last_signed { (sentence) " " } }

@@ -185,6 +185,9 @@ fn key(out: &mut Screen, key: &KeyRow) {
         &capitalize(&key.summary),
         red_if(key.needs_attention),
     );
+    if let Some(allowance) = &key.allowance {
+        paragraph(out, INDENT, allowance, red_if(key.has_lost_rewards));
+    }
     for sentence in &key.last_signed {
         paragraph(out, INDENT, sentence, Style::Plain);
     }

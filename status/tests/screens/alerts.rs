@@ -51,6 +51,9 @@ fn whatever_will_stop_a_node_or_keeps_losing_blocks_alerts_r55() {
         "battery and clock",
         "certificate ends next week",
         "three blocks lost",
+        "allowance of a crashing baker",
+        "allowance of a flaky DAL node",
+        "cycle without rights",
         "next key of an unknown type",
     ] {
         assert_eq!(observe(60, |_| facts(name)).1, [15], "{name}");
@@ -86,6 +89,8 @@ fn routine_and_accepted_conditions_never_alert_r55() {
         "occasional misses during a migration",
         "upgrade",
         "one block lost",
+        "allowance after an outage",
+        "new baker waits for its first rights",
         "three blocks lost yesterday",
         "slow disk",
         "far node",

@@ -5,9 +5,9 @@ use rules::health::Power;
 use rules::member::Fingerprint;
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Attribution, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks, NodeDiagnostics,
-    NodeFacts, NodeReport, Reason, RecentMisses, RejectedRequest, RejectionStats, Role,
-    SigningLatency,
+    Allowances, Attribution, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks,
+    NodeDiagnostics, NodeFacts, NodeReport, Reason, RecentMisses, RejectedRequest, RejectionStats,
+    Role, SigningLatency,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -70,6 +70,8 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         baker_misses: None,
         lost_blocks: None,
         is_dal_stalled: false,
+        allowances: Allowances::default(),
+        has_no_rights: false,
         delegate_keys_error: None,
         denunciations: 0,
         other_signer: None,

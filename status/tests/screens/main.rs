@@ -11,6 +11,7 @@ mod advice;
 mod alerts;
 mod balancers;
 mod cluster;
+mod cycles;
 mod headlines;
 mod problem_log;
 mod rendering;
@@ -57,6 +58,9 @@ fn snapshot(name: &str) -> String {
             let top = notes.fold(top.to_owned(), |top, note| format!("{top}\n{note}\n"));
             if name.starts_with("two bakers") {
                 format!("{top}{}\n\n", status.keys[0].text)
+            } else if name.starts_with("allowance") {
+                let (_, key) = rest.split_once(" blocks\n").unwrap();
+                format!("{top}{}\n", key.split_once("  Last ").unwrap().0)
             } else {
                 format!("{top}\n")
             }

@@ -5,8 +5,8 @@ use rules::member::Fingerprint;
 use rules::state::{KeyRole, NodeStatus};
 use rules::{ClusterId, NodeId};
 use status::{
-    DelegateKey, Facts, Fault, OldNode, OtherSignerProof, Reason, RecentMisses, Rival, StuckReason,
-    UnreachableReason, Verdict,
+    Allowance, DelegateKey, Facts, Fault, OldNode, OtherSignerProof, Reason, RecentMisses, Rival,
+    StuckReason, UnreachableReason, Verdict,
 };
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
@@ -17,6 +17,14 @@ use crate::cluster::{
 
 const KIND_REFUSAL: &str =
     "may not sign attestations; allow it with `quorate key edit KEY --kind block,attestation`";
+
+const fn allowance(used_percent: u32, is_running_out: bool) -> Allowance {
+    Allowance {
+        used_percent,
+        is_lost: false,
+        is_running_out,
+    }
+}
 
 fn rival(facts: &mut Facts, verdict: Verdict) {
     facts.rivals.push(Rival {
@@ -519,6 +527,48 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("dead DAL node", |facts| {
         the_key(facts).is_dal_stalled = true
+    }),
+    ("allowance after an outage", |facts| {
+        the_key(facts).allowances.attestations = Some(allowance(40, false));
+        the_key(facts).allowances.dal = Some(allowance(37, false));
+    }),
+    ("allowance of a crashing baker", |facts| {
+        the_key(facts).allowances.attestations = Some(allowance(31, true));
+        the_key(facts).allowances.dal = Some(allowance(29, true));
+        the_key(facts).is_dal_stalled = true;
+    }),
+    ("allowance exceeded", |facts| {
+        let lost = Allowance {
+            is_lost: true,
+            ..allowance(104, true)
+        };
+        the_key(facts).allowances.attestations = Some(lost);
+        the_key(facts).allowances.dal = Some(lost);
+    }),
+    ("allowance of a flaky DAL node", |facts| {
+        the_key(facts).allowances.attestations = Some(allowance(1, false));
+        the_key(facts).allowances.dal = Some(allowance(112, true));
+    }),
+    ("allowance after a DAL trap", |facts| {
+        the_key(facts).allowances.attestations = Some(allowance(1, false));
+        the_key(facts).allowances.dal = Some(Allowance {
+            is_lost: true,
+            ..allowance(1, false)
+        });
+    }),
+    ("cycle without rights", |facts| {
+        silent(facts, 9000);
+        the_key(facts).has_no_rights = true;
+    }),
+    ("deactivated, and without rights", |facts| {
+        silent(facts, 9000);
+        the_key(facts).has_no_rights = true;
+        the_key(facts).delegate.as_mut().unwrap().is_deactivated = true;
+    }),
+    ("new baker waits for its first rights", |facts| {
+        the_key(facts).last_signed = [].into();
+        the_key(facts).last_miss_age_s = None;
+        the_key(facts).has_no_rights = true;
     }),
     ("not asked", |facts| {
         the_key(facts).last_signed = [].into();

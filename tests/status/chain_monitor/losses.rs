@@ -4,7 +4,7 @@ use std::fs;
 
 use cli::dev::message::consensus;
 use serde_json::json;
-use status::{Code, Severity, Status};
+use status::{Code, Problem, Severity, Status};
 use test_kit::octez_node::{CYCLE, Fault};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, SecretKey};
@@ -401,4 +401,129 @@ async fn a_dead_dal_node_is_reported_until_a_slot_is_attested_again_r55() {
             .await
             .unwrap();
     }
+}
+
+/// Bakes a level for each poll, until the status has a `missed` problem that contains `text`.
+async fn bake_until_reported(bakery: &Bakery, text: &str, advance: impl Fn(u32)) -> Problem {
+    let bake = || async {
+        let level = bakery.chain.facts().level + 1;
+        bakery.bake(level, &[Kind::Attestation]).await;
+        advance(level);
+        bakery.chain.wait_for_requests("denunciations", 1).await;
+
+        let problems = bakery.status(1, |_| true).await.problems();
+        let found = problems.iter().find(|it| it.diagnosis.contains(text));
+        found.cloned().ok_or_else(|| format!("{problems:?}"))
+    };
+    wait_for(text, PATIENCE * 3, bake).await.unwrap()
+}
+
+fn set_participation(bakery: &Bakery, expected: u32, missed_slots: u32) {
+    let participation = json!({
+        "expected_cycle_activity": expected,
+        "minimal_cycle_activity": expected * 2 / 3,
+        "missed_slots": missed_slots,
+        "missed_levels": 0,
+    });
+    bakery.chain.stub("participation", participation);
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_dead_dal_node_is_reported_although_the_previous_cycle_is_unreadable_r55() {
+    let mut bakery = Bakery::attesting(CYCLE - 100).await;
+    for id in 1..=3 {
+        bakery.world.kill(id);
+    }
+    bakery.chain.facts().level = CYCLE + 100;
+    bakery.chain.facts().oldest_block = CYCLE + 90;
+    for id in 1..=3 {
+        bakery.world.start(id);
+    }
+    bakery.world.ready().await;
+
+    let miss_slot = |level| bakery.chain.facts().dal_slots = Some((0, level));
+    bake_until_reported(&bakery, "stopped attesting DAL slots", miss_slot).await;
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_new_installation_without_a_dal_node_gets_no_dal_figure_or_problem_r55() {
+    let bakery = Bakery::attesting(CYCLE + 100).await;
+    bakery.chain.facts().oldest_block = CYCLE + 90;
+    bakery
+        .chain
+        .stub("constants", json!({ "blocks_per_cycle": CYCLE }));
+
+    let enough_for_a_stall = bakery.chain.requests("dal_participation") + 8;
+    while bakery.chain.requests("dal_participation") < enough_for_a_stall {
+        let level = bakery.chain.facts().level + 1;
+        bakery.chain.facts().dal_slots = Some((0, level));
+        bakery.bake(level, &[Kind::Attestation]).await;
+        bakery.chain.wait_for_requests("denunciations", 1).await;
+    }
+
+    let status = bakery.status(1, |_| true).await;
+    assert_eq!(severity_of(&status, Code::Missed), None);
+    assert_eq!(status.keys[0].allowance.dal, None);
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_shrinking_allowance_is_shown_and_alerts_across_a_change_of_leader_r55() {
+    let mut bakery = Bakery::attesting(100).await;
+    bakery
+        .chain
+        .stub("constants", json!({ "blocks_per_cycle": CYCLE }));
+
+    let miss_slots = |level| set_participation(&bakery, 3 * CYCLE, CYCLE / 4 + level);
+    let problem = bake_until_reported(&bakery, "keeps missing attestations", miss_slots).await;
+    assert!(problem.severity == Severity::Soon && problem.is_advisory);
+
+    // The next leader has no readings of its own.
+    bakery.chain.stub("participation", "<html>");
+    let leader = bakery.world.leader().await;
+    bakery.world.kill(leader);
+    let survivor = leader % 3 + 1;
+    let topic = r#"cost="soon",topic="missed/attestations"} 1"#;
+    wait_for_metric(&bakery.world, survivor, topic).await;
+
+    set_participation(&bakery, 3 * CYCLE, CYCLE + 1);
+    let labels = format!(r#"{{key="{}",reward="attestations"}}"#, bakery.hash);
+    for metric in ["allowance_used_ratio", "reward_lost"] {
+        wait_for_metric(
+            &bakery.world,
+            survivor,
+            &format!("quorate_{metric}{labels} 1"),
+        )
+        .await;
+    }
+    let page = bakery.get(survivor, "/").await.body;
+    assert!(page.contains("attestation rewards are lost"), "{page}");
+}
+
+#[tokio::test]
+async fn a_cycle_without_rights_replaces_the_alert_for_a_silent_baker_r55() {
+    let bakery = Bakery::attesting(CYCLE - 10).await;
+    bakery.miss(CYCLE - 9..CYCLE - 5);
+    bakery
+        .wait_for_severity(Code::BakerSilent, Some(Severity::Now))
+        .await;
+
+    bakery
+        .chain
+        .stub("constants", json!({ "blocks_per_cycle": CYCLE }));
+    bakery.chain.facts().level = CYCLE + 10;
+    set_participation(&bakery, 0, 0);
+    bakery.wait_for_text("no rights in this cycle").await;
+    let status = bakery.status(1, |_| true).await;
+    assert_eq!(severity_of(&status, Code::Missed), Some(Severity::Soon));
+    assert_eq!(severity_of(&status, Code::BakerSilent), None);
+
+    // The baker has missed nothing yet when its rights return.
+    bakery.chain.facts().level = 2 * CYCLE + 10;
+    set_participation(&bakery, 1500, 0);
+    let has_rights = |status: &Status| status.keys[0].allowance.attestations.is_some();
+    let status = bakery.status(1, has_rights).await;
+    assert_eq!(status.not_baking, None);
 }

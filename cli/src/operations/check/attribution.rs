@@ -75,7 +75,8 @@ pub(super) fn for_wallet(
     }
     // Nothing recent was for us, so the question is whether the key attests for anyone.
     Some(match key.attested_s {
-        None => Signatures::NeverAttested,
+        None => Signatures::NothingDue,
+        Some(_) if key.has_no_rights => Signatures::NothingDue,
         Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
         // A node that runs version 0.7.0 doesn't report hosts, so it may have signed for this one.
         Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,

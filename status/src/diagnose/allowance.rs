@@ -1,0 +1,110 @@
+//! Reports that the current cycle's rewards are in danger, and describes how much leeway is left.
+//!
+//! These problems are advisory, because a working cluster can have them for reasons of the baker's
+//! own, such as doing without the DAL.
+
+use crate::{Allowance, Allowances, Code, KeyFacts, Problem, Severity, manual};
+
+/// Returns at most one problem, because missed attestations take their DAL slots with them.
+pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
+    let baker = key.delegate.as_ref().or(key.unlisted_by.as_ref())?.address;
+    let running_out = |allowance: &Allowance| allowance.is_running_out;
+
+    if let Some(attestations) = key.allowances.attestations.filter(running_out) {
+        let diagnosis = format!(
+            "Your baker {baker} keeps missing attestations, and {}",
+            consequence(attestations, "")
+        );
+        let fix = format!(
+            "Check whether your baker or its octez-node keeps restarting or falling behind. To find \
+             the cause of each miss, see {}. This problem clears about half an hour after the \
+             misses stop.",
+            manual::page("missed-level")
+        );
+        return Some(advisory(key, "attestations", diagnosis).with_fix(fix));
+    }
+
+    let diagnosis = if key.is_dal_stalled {
+        format!(
+            "Your baker {baker} has stopped attesting DAL slots, which puts its DAL rewards at risk"
+        )
+    } else {
+        let dal = key.allowances.dal.filter(running_out)?;
+        format!(
+            "Your baker {baker} keeps missing DAL slots, and {}",
+            consequence(dal, "about ")
+        )
+    };
+    Some(advisory(key, "dal", diagnosis).with_fix(
+        "Check that your DAL node is running and has peers, and that your baker is connected to \
+         it. A tz4 baker also needs its companion key. This problem clears within 45 minutes of the \
+         repair. If you have turned the DAL off on purpose, this warning ends by itself after two \
+         whole cycles.",
+    ))
+}
+
+/// Reports a key that has attested before, but whose delegate has no rights in this cycle.
+pub(super) fn no_rights(key: &KeyFacts) -> Problem {
+    let baker = key
+        .delegate
+        .as_ref()
+        .map_or(key.hash, |delegate| delegate.address);
+
+    let diagnosis = format!("Your baker {baker} has no rights in this cycle, so it earns nothing");
+    advisory(key, "rights", diagnosis).with_fix(
+        "The chain gives rights only to an active baker with 6,000 tez of baking power, 600 of them \
+         staked. Delegated tez count for a third. If your baker is below that, stake more. Rights \
+         return two full cycles after you have done so or have reactivated the baker, so keep it \
+         running.",
+    )
+}
+
+fn advisory(key: &KeyFacts, aspect: &'static str, diagnosis: String) -> Problem {
+    let problem = Problem {
+        is_advisory: true,
+        ..Problem::new(Code::Missed, Severity::Soon, diagnosis)
+    };
+    problem.with_aspect(aspect).with_key(key.hash)
+}
+
+fn consequence(allowance: Allowance, qualifier: &str) -> String {
+    if allowance.is_lost {
+        return "has lost this cycle's rewards for them".to_owned();
+    }
+    format!(
+        "has used {qualifier}{}% of the misses that this cycle allows",
+        allowance.used_percent
+    )
+}
+
+/// Answers in one line whether the cycle's rewards are safe, unless nothing is known.
+pub(crate) fn summary(allowances: Allowances) -> Option<String> {
+    let Allowances { attestations, dal } = allowances;
+    if attestations.is_some_and(|attestations| attestations.is_lost) {
+        let rewards = match dal {
+            Some(_) => "attestation and DAL rewards",
+            None => "attestation rewards",
+        };
+        return Some(format!("This cycle's {rewards} are lost."));
+    }
+
+    let mut figures = Vec::new();
+    if let Some(attestations) = attestations {
+        figures.push(format!("{}% for attestations", attestations.used_percent));
+    }
+    if let Some(dal) = dal.filter(|dal| !dal.is_lost) {
+        figures.push(format!("about {}% for the DAL", dal.used_percent));
+    }
+
+    let mut sentences = Vec::new();
+    if !figures.is_empty() {
+        sentences.push(format!(
+            "Allowed misses used this cycle: {}.",
+            figures.join(", ")
+        ));
+    }
+    if dal.is_some_and(|dal| dal.is_lost) {
+        sentences.push("This cycle's DAL rewards are lost.".to_owned());
+    }
+    (!sentences.is_empty()).then(|| sentences.join(" "))
+}

@@ -1,0 +1,280 @@
+//! Works out how much of a cycle's *allowance* a baker has used: the misses that the chain tolerates
+//! before it withholds the cycle's rewards.
+//!
+//! The chain pays the attestation rewards in full or not at all, and the DAL rewards likewise. A
+//! baker that fails intermittently can therefore lose them without any long run of misses.
+
+use serde::{Deserialize, Serialize};
+use tezos::Level;
+
+use super::{BLOCK_TIME_S, DalSlots};
+
+/// From this use of an allowance on, further misses raise an alert. It takes two hours of rights,
+/// which routine maintenance never approaches.
+const ALERT_PERCENT: u32 = 25;
+
+/// A baker is *still missing* slots if it has missed this share of those in the [`RECENT_LEVELS`].
+const STILL_MISSING_PERCENT: u32 = 20;
+
+/// Half an hour on Mainnet.
+const RECENT_LEVELS: u64 = 30 * 60 / BLOCK_TIME_S;
+
+/// The levels between the readings that we keep. They travel in every status message, so they must
+/// be few.
+const KEPT_READING_LEVELS: u64 = RECENT_LEVELS / 8;
+
+/// The chain pays DAL rewards to a baker that has attested 64% of its slots.
+const DAL_ALLOWED_PERCENT: u64 = 36;
+
+/// How many of a cycle's readings must show newly missed DAL slots for an alert. With little traffic
+/// or a small stake, a few lost attestations can carry a large share of the cycle's slots.
+const DAL_MISSED_READINGS_MIN: u32 = 6;
+
+/// A delegate's attestation slots in one cycle, as the chain counts them.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct AttestationSlots {
+    /// The slots that its stake is worth in the whole cycle. It has no rights if this is 0.
+    pub expected: u32,
+    /// How many of those it can miss without losing its rewards.
+    pub allowed: u32,
+    pub missed: u32,
+}
+
+/// The state of one of a cycle's rewards. `--json` prints it.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Allowance {
+    /// The used share of the allowed misses, rounded down. It can exceed 100.
+    pub used_percent: u32,
+    /// Whether the reward is lost for this cycle.
+    #[serde(rename = "lost")]
+    pub is_lost: bool,
+    /// Whether so much is used, and so much is still being missed, that the operator must act.
+    #[serde(skip)]
+    pub is_running_out: bool,
+}
+
+/// A baker's allowances in the current cycle. Each is `None` if it is unknown or doesn't apply.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Allowances {
+    pub attestations: Option<Allowance>,
+    /// An estimate, because the DAL's traffic in the rest of the cycle is unknown.
+    pub dal: Option<Allowance>,
+}
+
+impl Allowances {
+    /// Returns the known allowances, each under the name of its field.
+    pub fn by_reward(self) -> impl Iterator<Item = (&'static str, Allowance)> {
+        [("attestations", self.attestations), ("dal", self.dal)]
+            .into_iter()
+            .filter_map(|(reward, allowance)| Some((reward, allowance?)))
+    }
+}
+
+/// What the chain has reported about a baker during one cycle.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct CycleReadings {
+    first_level: u32,
+    /// The number of levels in the cycle, once octez-node has reported it.
+    pub length: Option<u32>,
+    attestations: Option<AttestationSlots>,
+    recent_attestations: RecentReadings,
+    dal: Option<DalReadings>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+struct DalReadings {
+    recent: RecentReadings,
+    /// How many readings have shown new misses.
+    missed_readings: u32,
+    is_denounced: bool,
+}
+
+impl CycleReadings {
+    /// Begins the cycle whose first block is at `first_level`.
+    pub fn new(first_level: u32) -> Self {
+        Self {
+            first_level,
+            length: None,
+            attestations: None,
+            recent_attestations: RecentReadings::default(),
+            dal: None,
+        }
+    }
+
+    /// Adds the attestation slots as of `head`, or forgets them if octez-node has left them out.
+    pub fn record_attestations(&mut self, head: Level, slots: Option<AttestationSlots>) {
+        self.attestations = slots;
+
+        let elapsed = self.elapsed_levels(head);
+        let Some((slots, length)) = slots.zip(self.length) else {
+            self.recent_attestations = RecentReadings::default();
+            return;
+        };
+
+        // The chain doesn't say how many slots a baker has had so far. Its allowance is based on the
+        // expected number too.
+        let due = scale(slots.expected, elapsed.into(), length.into());
+        self.recent_attestations
+            .add(Reading(elapsed, slots.missed, due.unwrap_or(0)));
+    }
+
+    /// Adds the DAL slots as of `head`.
+    pub fn record_dal(&mut self, head: Level, slots: DalSlots) {
+        let missed = slots.attestable.saturating_sub(slots.attested);
+        let reading = Reading(self.elapsed_levels(head), missed, slots.attestable);
+
+        let dal = self.dal.get_or_insert_default();
+        let Reading(_, known_missed, known_due) = dal.recent.latest.unwrap_or_default();
+        // The cycle's last block has reset the counts.
+        if slots.attestable < known_due {
+            return;
+        }
+        if missed > known_missed {
+            dal.missed_readings = dal.missed_readings.saturating_add(1);
+        }
+        dal.is_denounced = slots.is_denounced;
+        dal.recent.add(reading);
+
+        // A lost attestation takes its DAL slots with it, which says nothing about the DAL node.
+        if self.attestations_explain_dal_misses()
+            && let Some(dal) = &mut self.dal
+        {
+            dal.recent.kept = vec![reading];
+        }
+    }
+
+    /// Returns whether the chain has given the baker no rights in this cycle.
+    pub fn has_no_rights(&self) -> bool {
+        self.attestations.is_some_and(|slots| slots.expected == 0)
+    }
+
+    /// Returns how much of its allowances the baker has used.
+    pub fn allowances(&self) -> Allowances {
+        if self.has_no_rights() {
+            return Allowances::default();
+        }
+
+        let attestations = self.attestation_allowance();
+        let dal = self.dal_allowance().map(|dal| Allowance {
+            // The chain pays DAL rewards only together with attestation rewards.
+            is_lost: dal.is_lost || attestations.is_some_and(|allowance| allowance.is_lost),
+            ..dal
+        });
+        Allowances { attestations, dal }
+    }
+
+    fn attestation_allowance(&self) -> Option<Allowance> {
+        let slots = self.attestations?;
+        let used_percent = percent(slots.missed, slots.allowed)?;
+        Some(Allowance {
+            used_percent,
+            is_lost: slots.missed > slots.allowed,
+            is_running_out: used_percent >= ALERT_PERCENT
+                && self.recent_attestations.is_still_missing(),
+        })
+    }
+
+    /// Assumes that slots keep arriving at the same rate. More of them can make up for the misses,
+    /// so the estimate alone never makes the reward lost.
+    fn dal_allowance(&self) -> Option<Allowance> {
+        let dal = self.dal.as_ref()?;
+        let Reading(elapsed, missed, due) = dal.recent.latest?;
+
+        let missed_percent = percent(missed, due).unwrap_or(0);
+        let used_percent = scale(
+            missed_percent,
+            u64::from(elapsed).saturating_mul(100),
+            u64::from(self.length?).saturating_mul(DAL_ALLOWED_PERCENT),
+        )?;
+        Some(Allowance {
+            used_percent,
+            is_lost: dal.is_denounced,
+            is_running_out: used_percent >= ALERT_PERCENT
+                && dal.missed_readings >= DAL_MISSED_READINGS_MIN
+                && dal.recent.is_still_missing(),
+        })
+    }
+
+    /// Returns whether the baker is missing attestations, and these account for at least half of its
+    /// missed DAL slots. The two allowances are nearly the same share, so they can be compared.
+    fn attestations_explain_dal_misses(&self) -> bool {
+        let Allowances {
+            attestations: Some(attestations),
+            dal: Some(dal),
+        } = self.allowances()
+        else {
+            return false;
+        };
+        self.recent_attestations.is_still_missing()
+            && attestations.used_percent >= dal.used_percent / 2
+    }
+
+    /// A cycle's first block already counts the attestations for the level before it.
+    const fn elapsed_levels(&self, head: Level) -> u32 {
+        head.get()
+            .saturating_add(1)
+            .saturating_sub(self.first_level)
+    }
+}
+
+/// The elapsed levels, the missed slots and the slots that were due, all since the cycle began. This
+/// is a tuple because its JSON is much shorter that way.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+struct Reading(u32, u32, u32);
+
+/// Enough readings to tell what was missed in the [`RECENT_LEVELS`].
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+struct RecentReadings {
+    /// In ascending order. The first is the last one from before the recent levels, if we have any.
+    kept: Vec<Reading>,
+    latest: Option<Reading>,
+}
+
+impl RecentReadings {
+    fn add(&mut self, reading: Reading) {
+        let Reading(now, ..) = reading;
+        let age = |Reading(then, ..): &Reading| u64::from(now.saturating_sub(*then));
+
+        self.latest = Some(reading);
+        if self
+            .kept
+            .last()
+            .is_none_or(|last| age(last) >= KEPT_READING_LEVELS)
+        {
+            self.kept.push(reading);
+        }
+        while self
+            .kept
+            .get(1)
+            .is_some_and(|second| age(second) >= RECENT_LEVELS)
+        {
+            self.kept.remove(0);
+        }
+    }
+
+    fn is_still_missing(&self) -> bool {
+        let (Some(Reading(_, missed_then, due_then)), Some(Reading(_, missed, due))) =
+            (self.kept.first(), self.latest)
+        else {
+            return false;
+        };
+
+        let missed_percent = percent(
+            missed.saturating_sub(*missed_then),
+            due.saturating_sub(*due_then),
+        );
+        missed_percent.is_some_and(|percent| percent >= STILL_MISSING_PERCENT)
+    }
+}
+
+fn percent(part: u32, whole: u32) -> Option<u32> {
+    scale(part, 100, whole.into())
+}
+
+/// Multiplies by a fraction, and rounds down. Returns `None` if the denominator is 0.
+fn scale(value: u32, numerator: u64, denominator: u64) -> Option<u32> {
+    let scaled = u64::from(value)
+        .saturating_mul(numerator)
+        .checked_div(denominator)?;
+    Some(u32::try_from(scaled).unwrap_or(u32::MAX))
+}
