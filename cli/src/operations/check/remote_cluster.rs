@@ -3,7 +3,7 @@
 //! More serious severities compare as smaller.
 //! `report.is_connecting` is set when these checks run at the end of `quorate connect`.
 
-use status::{Code, DAL_ADVICE, Outlook, Problem, Severity};
+use status::{Code, Outlook, Problem, Severity};
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -57,24 +57,24 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
         return;
     }
 
-    // Missed attestations start out with a low severity, but only so that a restart triggers no
-    // alert.
+    // `missed` stands for several losses. Only the node knows which, so its advice stays there.
     let mut finding = Finding::from(problem);
     if finding.problem.code == Code::BakerNotReady {
         finding = finding.with_fix(
             "If those keys are for this host's baker, fix what the rest of this report says about \
              it, and check again.",
         );
-    }
-    if finding.problem.is_dal_stall() {
-        finding = finding.with_fix(DAL_ADVICE);
-    } else if finding.problem.is_missing_attestations() {
+    } else if finding.problem.code == Code::BakerSilent {
         finding = finding.with_fix(
             "Fix any other problems listed here. If levels are still being missed, run \
              `quorate status` on a node for details, including any failed or refused requests. If \
              there are none, read your baker's log and check its octez-node.",
         );
-    } else {
+    }
+
+    // A loss starts out with a low severity, but only so that a restart triggers no alert. It
+    // therefore fails the check unless the node has marked it as advisory.
+    if !finding.problem.is_missing_attestations() {
         finding.is_advisory = finding.problem.severity > Severity::Soon;
     }
     finding.is_advisory |= strictness == Strictness::Advisory;
@@ -103,14 +103,16 @@ mod tests {
     }
 
     #[test]
-    fn a_dal_stall_has_its_own_advice_and_passes_the_check() {
-        let mut problem = Problem::new(Code::Missed, Severity::Soon, "A stall");
-        problem.is_advisory = true;
+    fn a_loss_keeps_its_advice_and_passes_the_check_only_if_it_is_advisory() {
+        for is_advisory in [true, false] {
+            let mut problem = Problem::new(Code::Missed, Severity::Soon, "A loss").with_fix("Ask.");
+            problem.is_advisory = is_advisory;
 
-        let mut report = Report::default();
-        add_problem(&mut report, problem, Strictness::Strict);
-        report.outcome().unwrap();
-        assert_eq!(report.to_json()["findings"][0]["next"], DAL_ADVICE);
+            let mut report = Report::default();
+            add_problem(&mut report, problem, Strictness::Strict);
+            assert_eq!(report.outcome().is_ok(), is_advisory);
+            assert_eq!(report.to_json()["findings"][0]["next"], "Ask.");
+        }
     }
 
     #[test]
