@@ -44,6 +44,10 @@ receivers:
         auth_username: quorate@example.com
         auth_password: PASSWORD
         send_resolved: true
-        headers: { Subject: "Quorate: {{ .CommonAnnotations.summary }}" }
+        headers:
+          # The alerts of one email can have different summaries, so the first stands for them all.
+          Subject: >-
+            Quorate: {{ if eq .Status "resolved" }}Resolved: {{ (index .Alerts 0).Annotations.summary }}{{ else }}{{
+            (index .Alerts.Firing 0).Annotations.summary }}{{ end }}
         html: ""
         text: *message

@@ -37,7 +37,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "Quorate has a problem that you should fix soon: {{ $labels.topic }}"
+          summary: Quorate has a problem that you should fix soon
           description: Run `quorate status` for the cause and the fix.
 
       - alert: QuorateNoLeader
@@ -358,6 +358,7 @@ groups:
           max by (job) (quorate_chain_head_level) > 0
             and max by (job) (quorate_chain_head_level) - max by (job) (quorate_watermark_level) > 300
             unless on (job) quorate_problem{code="migrating"} == 1
+            unless on (job) quorate_problem_severity{topic="missed/rights"}
         for: 5m
         labels: { severity: ticket }
         annotations:
