@@ -9,9 +9,10 @@
 //! | Commit the new high watermark to a quorum                     | `Grant`            |
 //! | Sign the granted message, or combine partial signatures       | `Signed`           |
 //! | Release the signature, committing it first if it is recorded  | `Released`         |
-//! | Write the audit event                                         | `Reply`            |
+//! | Write the audit event                                         | `Audited`          |
 //!
-//! Each step requires the value that the previous one produces, so none can be skipped.
+//! Each step requires the value that the previous one produces, so none can be skipped. Any step
+//! can instead end the request with a `Rejection`, which is either a refusal or a failure.
 //!
 //! **Invariant:** nothing in this module authorizes signing at a level and round. Permission comes
 //! only from a committed log entry, which the replica turns into a grant. Leadership merely
@@ -24,6 +25,7 @@ mod forward;
 mod key_holder;
 mod origin;
 mod overdue;
+mod rejection;
 mod sender;
 mod signers;
 mod statistics;
@@ -49,10 +51,11 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use self::chain_head::ChainHead;
-use self::context::RequestContext;
+use self::context::{Audited, RequestContext};
 use self::forward::Forwarder;
 use self::origin::Origin;
 use self::overdue::{OverdueAttempts, commit_deadline};
+use self::rejection::Rejection;
 use self::signers::Signers;
 use self::threshold::{ThresholdRequest, ThresholdSigner};
 use crate::admission::Admission;
@@ -286,7 +289,8 @@ impl SignPath {
     }
 
     async fn decide_and_finish(&self, context: &mut RequestContext<'_>) -> Reply {
-        let mut reply = self.decide(context).await.unwrap_or_else(Reply::Failed);
+        let outcome = self.decide(context).await;
+        let mut reply = context.reply(outcome);
 
         // If a competing cluster serves this key, fail instead of refusing. A load balancer tries
         // another node only after a failure.
@@ -312,25 +316,19 @@ impl SignPath {
     }
 
     /// Checks a request against its key's policy, and signs it if the cluster authorizes it.
-    ///
-    /// `Ok` isn't always a decision: using a grant returns its failures as replies, and the
-    /// caller treats both forms alike.
-    async fn decide(&self, context: &mut RequestContext<'_>) -> Result<Reply, Failed> {
+    async fn decide(&self, context: &mut RequestContext<'_>) -> Result<Audited, Rejection> {
         // Our state differs from a voter's and may be the wrong one, so it can justify neither a
         // signature nor a refusal.
         if let StateCheck::Inconclusive { node, entry } = self.cluster.view().borrow().state_check {
-            return Err(Failed::StatesDiffer { node, entry });
+            return Err(Failed::StatesDiffer { node, entry }.into());
         }
         if self.threshold.needs_full_key(context.request) {
-            return Ok(context.refuse(Refusal::SharedKey));
+            return Err(Refusal::SharedKey.into());
         }
 
         let decision = match context.request {
             SignerRequest::Sign(request) => {
-                let request = match decode(request) {
-                    Ok(request) => request,
-                    Err(refusal) => return Ok(context.refuse(refusal)),
-                };
+                let request = decode(request)?;
                 context.set_message(&request.message);
                 let head = self.head.clone();
                 let check = move |state: &State| {
@@ -352,7 +350,7 @@ impl SignPath {
         match decision {
             PolicyDecision::Consensus(allowed) => self.sign_consensus(allowed, context).await,
             PolicyDecision::NonConsensus(allowed) => self.sign_other(allowed, context).await,
-            PolicyDecision::Refused(refusal) => Ok(context.refuse(refusal)),
+            PolicyDecision::Refused(refusal) => Err(refusal.into()),
         }
     }
 
@@ -416,7 +414,7 @@ impl SignPath {
         &self,
         allowed: AllowedConsensus,
         context: &mut RequestContext<'_>,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<Audited, Rejection> {
         let message = allowed.consensus();
         let key = context.request.key();
 
@@ -426,17 +424,14 @@ impl SignPath {
         // Hold back if a competing cluster may be signing with the same key.
         self.cluster.wait_for_rivals(key, message).await?;
 
-        let threshold_request = match self.threshold.prepare(context).await {
-            Ok(request) => request,
-            Err(reply) => return Ok(reply),
-        };
+        let threshold_request = self.threshold.prepare(context.request).await?;
         let is_threshold_key = threshold_request.is_some();
 
         // An earlier attempt may have timed out, but still be in progress. It may no longer need the
         // keystore, so this comes before the keystore check.
         let earlier_attempt = self.overdue.take_over(&allowed, &self.replica, context);
         if let Some(decision) = self.forwarder.while_leading(earlier_attempt).await? {
-            return Ok(self.reply_with(decision, context));
+            return self.audit_release(decision, context);
         }
         if !is_threshold_key {
             self.signers.check_can_sign(key, message)?;
@@ -461,19 +456,17 @@ impl SignPath {
                 level_round,
                 is_same_round: true,
             }) if is_threshold_key => {
-                return Ok(context.refuse(Refusal::Conflict { level_round }));
+                return Err(Refusal::Conflict { level_round }.into());
             }
-            GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
+            GrantDecision::Refused(refusal) => return Err(refusal.into()),
         };
 
         let granted = grant.entry();
         context.entry = Some(granted);
 
         let signing = Box::pin(self.sign_and_release(grant, threshold_request, context));
-        match self.overdue.run(signing, granted, context).await {
-            Ok(decision) => Ok(self.reply_with(decision, context)),
-            Err(reply) => Ok(reply),
-        }
+        let decision = self.overdue.run(signing, granted, context).await?;
+        self.audit_release(decision, context)
     }
 
     /// Uses a grant. A failure leaves its level and round reserved for the same message.
@@ -482,7 +475,7 @@ impl SignPath {
         grant: Grant,
         threshold_request: Option<ThresholdRequest<'_>>,
         context: &RequestContext<'_>,
-    ) -> Result<ReleaseDecision, Reply> {
+    ) -> Result<ReleaseDecision, Rejection> {
         let signing = self.sign_grant(grant, threshold_request, context);
         let signed = self.metrics.time_stage(Stage::Sign, signing).await?;
 
@@ -490,8 +483,7 @@ impl SignPath {
         let release = self
             .forwarder
             .while_leading(self.replica.release(signed, deadline));
-        let decision = self.metrics.time_stage(Stage::Release, release).await;
-        decision.map_err(|error| Failed::from(error).into())
+        Ok(self.metrics.time_stage(Stage::Release, release).await?)
     }
 
     /// Tells the leadership policy that `key` is in use, and which node receives its requests.
@@ -510,9 +502,9 @@ impl SignPath {
         grant: Grant,
         threshold_request: Option<ThresholdRequest<'_>>,
         context: &RequestContext<'_>,
-    ) -> Result<Signed, Reply> {
+    ) -> Result<Signed, Rejection> {
         match threshold_request {
-            Some(request) => self.threshold.sign(grant, request, context).await,
+            Some(request) => self.threshold.sign(grant, request).await,
             None => Ok(self
                 .signers
                 .sign_grant(context.request.key(), grant)
@@ -520,12 +512,17 @@ impl SignPath {
         }
     }
 
-    fn reply_with(&self, decision: ReleaseDecision, context: &mut RequestContext<'_>) -> Reply {
+    /// The rules can still refuse to release a signature, for example if its key was just disabled.
+    fn audit_release(
+        &self,
+        decision: ReleaseDecision,
+        context: &mut RequestContext<'_>,
+    ) -> Result<Audited, Rejection> {
         match decision {
             ReleaseDecision::Released(released) => {
-                context.release(&released, self.replica.auditor())
+                Ok(context.release(&released, self.replica.auditor()))
             }
-            ReleaseDecision::Refused(refusal) => context.refuse(refusal),
+            ReleaseDecision::Refused(refusal) => Err(refusal.into()),
         }
     }
 
@@ -535,7 +532,7 @@ impl SignPath {
         &self,
         allowed: AllowedNonConsensus,
         context: &mut RequestContext<'_>,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<Audited, Rejection> {
         context.digest = Some(allowed.subject().digest());
 
         let commit = self
@@ -543,7 +540,7 @@ impl SignPath {
             .while_leading(self.replica.permit(allowed, context.deadline));
         let permit = match self.metrics.time_stage(Stage::Commit, commit).await? {
             PermitDecision::Permit(permit) => permit,
-            PermitDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
+            PermitDecision::Refused(refusal) => return Err(refusal.into()),
         };
         context.entry = Some(permit.entry());
 

@@ -6,10 +6,11 @@ use raft_store::types::EntryId;
 use rules::command::Refusal;
 use rules::fencing::FencingOrder;
 use tezos::message::SignableMessage;
-use tezos::{ChainId, Digest, Kind, LevelRound};
+use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 use tokio::time::Instant;
 
 use super::origin::Origin;
+use super::rejection::Rejection;
 use crate::request::SignerRequest;
 use crate::request::reply::{Refused, Reply};
 
@@ -30,6 +31,13 @@ pub(super) struct RequestContext<'request> {
     /// Whether this node has counted and audited the reply, and so is responsible for logging it.
     /// This stays false on a follower that only relays the leader's decision.
     pub(super) is_settled_here: bool,
+}
+
+/// A released signature whose audit event has been emitted, so that it can leave the node.
+#[derive(Debug)]
+pub(super) struct Audited {
+    signature: Signature,
+    replayed: bool,
 }
 
 impl<'request> RequestContext<'request> {
@@ -57,6 +65,27 @@ impl<'request> RequestContext<'request> {
         };
     }
 
+    /// Converts the outcome of this request to the form in which it is sent.
+    pub(super) fn reply(&self, outcome: Result<Audited, Rejection>) -> Reply {
+        let Audited {
+            signature,
+            replayed,
+        } = match outcome {
+            Ok(audited) => audited,
+            Err(Rejection::Refused(refusal)) => return self.refuse(refusal),
+            Err(Rejection::Failed(failed)) => return Reply::Failed(failed),
+        };
+
+        match self.request {
+            SignerRequest::Sign(_) => Reply::Signed {
+                signature,
+                replayed,
+            },
+            // A fencing order's signature uses the same reply as a proof of possession.
+            SignerRequest::Prove(_) | SignerRequest::Stop(_) => Reply::Proven { proof: signature },
+        }
+    }
+
     pub(super) fn refuse(&self, refusal: Refusal) -> Reply {
         Reply::from(Refused {
             key: self.request.key(),
@@ -65,19 +94,24 @@ impl<'request> RequestContext<'request> {
         })
     }
 
-    /// Audits a newly released signature, and returns the reply that carries it.
-    pub(super) fn release(&mut self, released: &Released, auditor: &Auditor) -> Reply {
-        self.audit_and_reply(released, false, auditor)
+    /// Audits a newly released signature.
+    pub(super) fn release(&mut self, released: &Released, auditor: &Auditor) -> Audited {
+        self.audit_signature(released, false, auditor)
     }
 
     /// Like [`Self::release`], but for a signature that was recorded for an earlier request.
-    pub(super) fn replay(&mut self, released: &Released, auditor: &Auditor) -> Reply {
-        self.audit_and_reply(released, true, auditor)
+    pub(super) fn replay(&mut self, released: &Released, auditor: &Auditor) -> Audited {
+        self.audit_signature(released, true, auditor)
     }
 
     // A grant counts as outstanding until its `Released` is dropped. Borrowing that value ensures
     // that the event is emitted before anyone who waits for outstanding grants can proceed.
-    fn audit_and_reply(&mut self, released: &Released, replayed: bool, auditor: &Auditor) -> Reply {
+    fn audit_signature(
+        &mut self,
+        released: &Released,
+        replayed: bool,
+        auditor: &Auditor,
+    ) -> Audited {
         let entry = released.entry();
         self.entry = Some(entry);
 
@@ -95,32 +129,22 @@ impl<'request> RequestContext<'request> {
         };
 
         match self.request {
-            SignerRequest::Sign(request) => {
-                auditor.emit(|| released_event(&request.bytes));
-                Reply::Signed {
-                    signature: signature.clone(),
-                    replayed,
-                }
-            }
-            SignerRequest::Prove(_) => {
-                auditor.emit(|| AuditEvent::Proved {
-                    entry,
-                    key,
-                    signature,
-                    forwarded_by,
-                });
-                Reply::Proven {
-                    proof: signature.clone(),
-                }
-            }
-            // A fencing order's signature uses the same reply as a proof of possession.
+            SignerRequest::Sign(request) => auditor.emit(|| released_event(&request.bytes)),
+            SignerRequest::Prove(_) => auditor.emit(|| AuditEvent::Proved {
+                entry,
+                key,
+                signature,
+                forwarded_by,
+            }),
             SignerRequest::Stop(request) => {
                 let order = FencingOrder::new(request.cluster);
                 auditor.emit(|| released_event(order.bytes()));
-                Reply::Proven {
-                    proof: signature.clone(),
-                }
             }
+        }
+
+        Audited {
+            signature: signature.clone(),
+            replayed,
         }
     }
 

@@ -19,8 +19,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::RequestContext;
+use super::rejection::Rejection;
 use crate::request::SignerRequest;
-use crate::request::reply::{Failed, Reply};
+use crate::request::reply::Failed;
 
 /// An attempt counts as overdue this long before its deadline. A forwarded request times out on the
 /// follower first, so its retry can arrive early.
@@ -48,10 +49,10 @@ impl OverdueAttempts {
     /// over by then, that retry receives the decision, and this request times out.
     pub(super) async fn run(
         &self,
-        mut signing: impl Future<Output = Result<ReleaseDecision, Reply>> + Unpin,
+        mut signing: impl Future<Output = Result<ReleaseDecision, Rejection>> + Unpin,
         granted: EntryId,
         context: &RequestContext<'_>,
-    ) -> Result<ReleaseDecision, Reply> {
+    ) -> Result<ReleaseDecision, Rejection> {
         let deadline = context.deadline;
         let overdue_at = deadline.checked_sub(MARGIN).unwrap_or(deadline);
         if let Ok(result) = timeout_at(overdue_at, &mut signing).await {

@@ -27,13 +27,12 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::context::RequestContext;
+use super::rejection::Rejection;
 use super::signers::Signers;
 use crate::cluster::{Cluster, View, after};
 use crate::keys::share::Share;
 use crate::keys::{Keyring, SignError};
 use crate::peers::FORWARDED_MAX;
-use crate::request::reply::Reply;
 use crate::request::{PartialSignRequest, PartialsBySplit, SignRequest, SignerRequest};
 
 /// Implements both the leader's and the shareholder's side of threshold signing.
@@ -95,9 +94,9 @@ impl ThresholdSigner {
     /// key. Call this before raising the watermark, so that a forged request can't use up a level.
     pub(super) async fn prepare<'request>(
         &self,
-        context: &RequestContext<'request>,
-    ) -> Result<Option<ThresholdRequest<'request>>, Reply> {
-        let SignerRequest::Sign(request) = context.request else {
+        request: &'request SignerRequest,
+    ) -> Result<Option<ThresholdRequest<'request>>, Rejection> {
+        let SignerRequest::Sign(request) = request else {
             return Ok(None);
         };
         if !self.keyring.has_only_share(&request.key) {
@@ -108,10 +107,7 @@ impl ThresholdSigner {
             .keyring
             .shares(&request.key)
             .map_err(|error| self.signers.cannot_sign(request.key, &error))?;
-        let authenticated = self
-            .authenticate(&shares, request)
-            .await
-            .map_err(|refusal| context.refuse(refusal))?;
+        let authenticated = self.authenticate(&shares, request).await?;
 
         Ok(Some(ThresholdRequest {
             original: request,
@@ -125,14 +121,10 @@ impl ThresholdSigner {
         &self,
         mut grant: Grant,
         request: ThresholdRequest<'_>,
-        context: &RequestContext<'_>,
-    ) -> Result<Signed, Reply> {
+    ) -> Result<Signed, Rejection> {
         let own_id = self.replica.node_id();
         let shares = request.shares;
-        let own_grant = self
-            .replica
-            .grant_partial(request.authenticated, own_id)
-            .map_err(|refusal| context.refuse(refusal))?;
+        let own_grant = self.replica.grant_partial(request.authenticated, own_id)?;
 
         // Start the requests first, so that our own computation overlaps with the round trip.
         let mut responses = self.request_partials(&shares, request.original, grant.entry().index);
@@ -163,14 +155,12 @@ impl ThresholdSigner {
 
         // Shareholders decline a message once a later one has been granted. We don't take their
         // word for it, and report a refusal only if our own state agrees.
-        self.replica
-            .check_granted(&grant)
-            .map_err(|refusal| context.refuse(refusal))?;
+        self.replica.check_granted(&grant)?;
 
         let error = partials.shortfall_error(&self.cluster.view().borrow());
         Err(self
             .signers
-            .cannot_sign(context.request.key(), &error)
+            .cannot_sign(request.original.key, &error)
             .into())
     }
 
