@@ -203,6 +203,17 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="QuorateNotAsked",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
 
+  - name: a baker without rights is not blamed for its silence
+    interval: 15s
+    input_series:
+      - { series: 'quorate_chain_head_level{job="quorate",instance="n1"}', values: "1301x40" }
+      - { series: 'quorate_watermark_level{job="quorate",instance="n1"}', values: "1000x40" }
+      - { series: 'quorate_problem_severity{job="quorate",instance="n1",code="missed",cost="soon",topic="missed/rights"}', values: "1x40" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples: []
+
   - name: the clock of node 3 is a minute slow, and only that one is named
     interval: 15s
     input_series:

@@ -1,6 +1,6 @@
 //! Reads the [DAL participation](DalParticipation) of an active key's delegate.
 
-use status::DalParticipation;
+use status::{CycleReadings, DalParticipation};
 use tezos::PublicKeyHash;
 
 use super::activity::KeyActivity;
@@ -28,7 +28,7 @@ pub(super) async fn refresh(
         None => match previous_cycle(node, head, baker).await {
             Ok(previous) => previous,
             // A snapshot import removes the history, and can break the DAL node at the same time.
-            Err(_) if has_attested_in_earlier_cycle(tally, head) => {
+            Err(error) if error.status.is_some() && has_attested_in_earlier_cycle(tally, head) => {
                 DalParticipation::assumed_in(head.cycle.saturating_sub(1))
             }
             // Retry at the next reading, unless this cycle shows that the baker uses the DAL.
@@ -36,14 +36,21 @@ pub(super) async fn refresh(
             Err(_) => DalParticipation::default(),
         },
     };
-    participation.record(slots, key.last_attestation);
+
+    let readings = tally.cycle_readings.as_ref();
+    let is_missing_attestations = readings.is_some_and(CycleReadings::has_just_missed_attestations);
+    participation.record(slots, key.last_attestation, is_missing_attestations);
     tally.dal = Some((participation, tally.head_at_s));
-    if let Some(readings) = &mut tally.cycle_readings {
+
+    // What a baker missed before it turned the DAL on must not raise an alert.
+    if participation.uses_dal()
+        && let Some(readings) = &mut tally.cycle_readings
+    {
         readings.record_dal(head.level, slots);
     }
 }
 
-/// A new installation hasn't, and must get no alert just because it has no DAL node.
+/// Tells an established baker from a new installation, which may simply have no DAL node.
 fn has_attested_in_earlier_cycle(tally: &Tally, head: CyclePosition) -> bool {
     tally
         .earliest_attestation
@@ -59,7 +66,7 @@ async fn previous_cycle(
     let mut participation = DalParticipation::default();
     if let Some(block) = head.previous_totals_block() {
         let cycle = head.cycle.saturating_sub(1);
-        participation.record(node.dal_slots(baker, block, cycle).await?, None);
+        participation.record(node.dal_slots(baker, block, cycle).await?, None, false);
     }
     Ok(participation)
 }

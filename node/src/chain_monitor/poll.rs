@@ -141,7 +141,8 @@ impl Poll<'_> {
 
     /// Returns whether this is the poll that comes closest to [`REFRESH_MINUTES`] after a reading.
     fn is_refresh_due(&self, read_at_s: u64) -> bool {
-        let age = Duration::from_secs(self.now_s.saturating_sub(read_at_s));
+        // The clock may have been set back since.
+        let age = Duration::from_secs(self.now_s.abs_diff(read_at_s));
         age.saturating_add(self.minute.div_f64(2.0)) >= self.minute.saturating_mul(REFRESH_MINUTES)
     }
 

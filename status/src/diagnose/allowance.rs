@@ -13,7 +13,7 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
     if let Some(attestations) = key.allowances.attestations.filter(running_out) {
         let diagnosis = format!(
             "Your baker {baker} keeps missing attestations, and {}",
-            consequence(attestations, "")
+            consequence(attestations, "attestation", "")
         );
         let fix = format!(
             "Check whether your baker or its octez-node keeps restarting or falling behind. To find \
@@ -32,14 +32,14 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
         let dal = key.allowances.dal.filter(running_out)?;
         format!(
             "Your baker {baker} keeps missing DAL slots, and {}",
-            consequence(dal, "about ")
+            consequence(dal, "DAL", "about ")
         )
     };
     Some(advisory(key, "dal", diagnosis).with_fix(
         "Check that your DAL node is running and has peers, and that your baker is connected to \
-         it. A tz4 baker also needs its companion key. This problem clears within 45 minutes of the \
-         repair. If you have turned the DAL off on purpose, this warning ends by itself after two \
-         whole cycles.",
+         it. A tz4 baker also needs its companion key. This problem clears within 45 minutes once \
+         slots are being attested again. If you have turned the DAL off on purpose, this warning \
+         ends by itself after two whole cycles.",
     ))
 }
 
@@ -67,9 +67,9 @@ fn advisory(key: &KeyFacts, aspect: &'static str, diagnosis: String) -> Problem 
     problem.with_aspect(aspect).with_key(key.hash)
 }
 
-fn consequence(allowance: Allowance, qualifier: &str) -> String {
+fn consequence(allowance: Allowance, reward: &str, qualifier: &str) -> String {
     if allowance.is_lost {
-        return "has lost this cycle's rewards for them".to_owned();
+        return format!("has lost this cycle's {reward} rewards");
     }
     format!(
         "has used {qualifier}{}% of the misses that this cycle allows",

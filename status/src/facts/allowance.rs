@@ -13,15 +13,15 @@ use super::{BLOCK_TIME_S, DalSlots};
 /// which routine maintenance never approaches.
 const ALERT_PERCENT: u32 = 25;
 
-/// A baker is *still missing* slots if it has missed this share of those in the [`RECENT_LEVELS`].
+/// A baker is *still missing* slots if it has missed this share of those in the [`WINDOW_LEVELS`].
 const STILL_MISSING_PERCENT: u32 = 20;
 
 /// Half an hour on Mainnet.
-const RECENT_LEVELS: u64 = 30 * 60 / BLOCK_TIME_S;
+const WINDOW_LEVELS: u64 = 30 * 60 / BLOCK_TIME_S;
 
 /// The levels between the readings that we keep. They travel in every status message, so they must
 /// be few.
-const KEPT_READING_LEVELS: u64 = RECENT_LEVELS / 8;
+const KEPT_READING_LEVELS: u64 = WINDOW_LEVELS / 8;
 
 /// The chain pays DAL rewards to a baker that has attested 64% of its slots.
 const DAL_ALLOWED_PERCENT: u64 = 36;
@@ -29,6 +29,9 @@ const DAL_ALLOWED_PERCENT: u64 = 36;
 /// How many of a cycle's readings must show newly missed DAL slots for an alert. With little traffic
 /// or a small stake, a few lost attestations can carry a large share of the cycle's slots.
 const DAL_MISSED_READINGS_MIN: u32 = 6;
+
+/// How many of those must be recent. Otherwise, one stray miss after a repair would alert again.
+const DAL_RECENT_MISSED_READINGS_MIN: usize = 2;
 
 /// A delegate's attestation slots in one cycle, as the chain counts them.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -87,6 +90,7 @@ struct DalReadings {
     /// How many readings have shown new misses.
     missed_readings: u32,
     is_denounced: bool,
+    is_running_out: bool,
 }
 
 impl CycleReadings {
@@ -135,12 +139,35 @@ impl CycleReadings {
         dal.is_denounced = slots.is_denounced;
         dal.recent.add(reading);
 
+        self.judge_dal();
+    }
+
+    /// Raising the verdict takes more evidence than keeping it, so that it doesn't flap for a baker
+    /// with few slots.
+    fn judge_dal(&mut self) {
+        let used_percent = self.dal_allowance().map_or(0, |dal| dal.used_percent);
+        let is_explained = self.attestations_explain_dal_misses(used_percent);
+        let Some(dal) = &mut self.dal else {
+            return;
+        };
+
         // A lost attestation takes its DAL slots with it, which says nothing about the DAL node.
-        if self.attestations_explain_dal_misses()
-            && let Some(dal) = &mut self.dal
-        {
-            dal.recent.kept = vec![reading];
+        if is_explained {
+            dal.recent.kept = Vec::from_iter(dal.recent.latest);
         }
+
+        let has_evidence = used_percent >= ALERT_PERCENT
+            && dal.missed_readings >= DAL_MISSED_READINGS_MIN
+            && dal.recent.missed_readings() >= DAL_RECENT_MISSED_READINGS_MIN;
+        dal.is_running_out =
+            (dal.is_running_out || has_evidence) && dal.recent.is_missing_within(WINDOW_LEVELS);
+    }
+
+    /// Returns whether the baker has missed enough attestations lately to account for the DAL slots
+    /// that a reading has just found missing.
+    pub fn has_just_missed_attestations(&self) -> bool {
+        self.recent_attestations
+            .is_missing_within(WINDOW_LEVELS / 3)
     }
 
     /// Returns whether the chain has given the baker no rights in this cycle.
@@ -170,7 +197,7 @@ impl CycleReadings {
             used_percent,
             is_lost: slots.missed > slots.allowed,
             is_running_out: used_percent >= ALERT_PERCENT
-                && self.recent_attestations.is_still_missing(),
+                && self.recent_attestations.is_missing_within(WINDOW_LEVELS),
         })
     }
 
@@ -189,24 +216,17 @@ impl CycleReadings {
         Some(Allowance {
             used_percent,
             is_lost: dal.is_denounced,
-            is_running_out: used_percent >= ALERT_PERCENT
-                && dal.missed_readings >= DAL_MISSED_READINGS_MIN
-                && dal.recent.is_still_missing(),
+            is_running_out: dal.is_running_out,
         })
     }
 
     /// Returns whether the baker is missing attestations, and these account for at least half of its
     /// missed DAL slots. The two allowances are nearly the same share, so they can be compared.
-    fn attestations_explain_dal_misses(&self) -> bool {
-        let Allowances {
-            attestations: Some(attestations),
-            dal: Some(dal),
-        } = self.allowances()
-        else {
-            return false;
-        };
-        self.recent_attestations.is_still_missing()
-            && attestations.used_percent >= dal.used_percent / 2
+    fn attestations_explain_dal_misses(&self, dal_used_percent: u32) -> bool {
+        self.recent_attestations.is_missing_within(WINDOW_LEVELS)
+            && self
+                .attestation_allowance()
+                .is_some_and(|attestations| attestations.used_percent >= dal_used_percent / 2)
     }
 
     /// A cycle's first block already counts the attestations for the level before it.
@@ -222,10 +242,10 @@ impl CycleReadings {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 struct Reading(u32, u32, u32);
 
-/// Enough readings to tell what was missed in the [`RECENT_LEVELS`].
+/// Enough readings to tell what was missed in the [`WINDOW_LEVELS`].
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 struct RecentReadings {
-    /// In ascending order. The first is the last one from before the recent levels, if we have any.
+    /// In ascending order. The first is the last one from before the window, if we have any.
     kept: Vec<Reading>,
     latest: Option<Reading>,
 }
@@ -246,16 +266,29 @@ impl RecentReadings {
         while self
             .kept
             .get(1)
-            .is_some_and(|second| age(second) >= RECENT_LEVELS)
+            .is_some_and(|second| age(second) >= WINDOW_LEVELS)
         {
             self.kept.remove(0);
         }
     }
 
-    fn is_still_missing(&self) -> bool {
-        let (Some(Reading(_, missed_then, due_then)), Some(Reading(_, missed, due))) =
-            (self.kept.first(), self.latest)
-        else {
+    /// Returns how many of the kept readings have shown new misses.
+    fn missed_readings(&self) -> usize {
+        let pairs = self.kept.iter().zip(self.kept.iter().skip(1));
+        pairs
+            .filter(|(Reading(_, before, _), Reading(_, after, _))| after > before)
+            .count()
+    }
+
+    /// Returns whether a substantial share of the slots in about this many `levels` was missed.
+    fn is_missing_within(&self, levels: u64) -> bool {
+        let Some(Reading(now, missed, due)) = self.latest else {
+            return false;
+        };
+        let is_old_enough =
+            |Reading(then, ..): &&Reading| u64::from(now.saturating_sub(*then)) >= levels;
+        let baseline = self.kept.iter().rfind(is_old_enough);
+        let Some(Reading(_, missed_then, due_then)) = baseline.or_else(|| self.kept.first()) else {
             return false;
         };
 

@@ -54,7 +54,12 @@ impl DalParticipation {
     }
 
     /// Adds a reading, together with the last level that the delegate's key has attested.
-    pub fn record(&mut self, slots: DalSlots, attested_level: Option<Level>) {
+    pub fn record(
+        &mut self,
+        slots: DalSlots,
+        attested_level: Option<Level>,
+        is_missing_attestations: bool,
+    ) {
         let previous = if slots.cycle == self.slots.cycle {
             self.slots
         } else {
@@ -65,8 +70,8 @@ impl DalParticipation {
             return;
         }
 
-        // A baker that is down misses its slots too, but that is a different problem.
-        let is_baking = attested_level != self.attested_level;
+        // A baker that is down or keeps crashing misses its slots too, but that is a different problem.
+        let is_baking = attested_level != self.attested_level && !is_missing_attestations;
         if slots.attested > previous.attested {
             *self = Self {
                 attested_cycle: Some(slots.cycle),
@@ -104,7 +109,8 @@ mod tests {
     /// Plays one reading per character, and marks those after which a stall is reported with `!`.
     ///
     /// `a` attests slots, `m` misses some, `-` has no traffic, and `d` misses some while the baker is
-    /// down. `r` is the reset in a cycle's last block, and `c` begins the next cycle.
+    /// down. `x` misses some along with their attestations. `r` is the reset in a cycle's last
+    /// block, and `c` begins the next cycle.
     #[expect(clippy::arithmetic_side_effects, reason = "a panic only fails a test")]
     fn verdicts(readings: &str) -> String {
         let mut participation = DalParticipation::default();
@@ -113,7 +119,7 @@ mod tests {
 
         let verdict = |reading| {
             slots.attested += u32::from(reading == 'a');
-            slots.attestable += u32::from("amd".contains(reading));
+            slots.attestable += u32::from("amdx".contains(reading));
             if "rc".contains(reading) {
                 slots = DalSlots {
                     cycle: slots.cycle + u32::from(reading == 'c'),
@@ -122,7 +128,7 @@ mod tests {
             }
             level += u32::from(reading != 'd');
 
-            participation.record(slots, Level::new(level));
+            participation.record(slots, Level::new(level), reading == 'x');
             if participation.has_stopped() {
                 '!'
             } else {
@@ -148,6 +154,7 @@ mod tests {
             ("the DAL has no traffic", "a--------rc--------"),
             ("the DAL node restarts", "ammmmammm--------"),
             ("a small baker loses two attestations", "am-------m-------"),
+            ("the baker keeps crashing", "axxxxxxxxm------"),
             ("the baker is down", "amddddddddm------"),
         ] {
             assert!(!verdicts(readings).contains('!'), "{event}");

@@ -4,7 +4,9 @@
 
 use std::env;
 
-use status::{AlertState, AttestationSlots, CycleReadings, DalSlots, Status, Topic};
+use status::{
+    AlertState, AttestationSlots, CycleReadings, DalParticipation, DalSlots, Status, Topic,
+};
 
 use crate::cluster::{healthy, level, the_key};
 
@@ -121,11 +123,11 @@ impl Statuses {
         }))
     }
 
-    fn of(&self, readings: &CycleReadings) -> &Status {
+    fn of(&self, readings: &CycleReadings, participation: DalParticipation) -> &Status {
         let allowances = readings.allowances();
         let [attestations, dal] = [allowances.attestations, allowances.dal]
             .map(|allowance| allowance.is_some_and(|allowance| allowance.is_running_out));
-        &self.0[usize::from(attestations)][usize::from(dal)]
+        &self.0[usize::from(attestations)][usize::from(dal || participation.has_stopped())]
     }
 }
 
@@ -152,6 +154,8 @@ fn play(
 
     let mut readings = CycleReadings::new(FIRST_LEVEL);
     readings.length = Some(CYCLE);
+    let mut participation = DalParticipation::assumed_in(0);
+    let mut attested_level = None;
     let mut dal_read_at = None;
     let mut alerts = AlertState::default();
     let mut was_paused = false;
@@ -168,6 +172,9 @@ fn play(
             Fault::LateAttestations(share) => (random.fraction() < share, true, false),
             Fault::FlakyDalNode(share) => (false, true, random.fraction() < share),
         };
+        if !is_down {
+            attested_level = Some(level(FIRST_LEVEL + now));
+        }
         let is_missed = is_down || random.fraction() < BACKGROUND_MISSES;
 
         let dal_slots = random.slots(case.dal_rate / f64::from(HOUR));
@@ -187,13 +194,14 @@ fn play(
         if has_reading {
             let head = level(FIRST_LEVEL + now);
             if dal_read_at.is_none_or(|then| now - then >= 5 * MINUTE) {
+                participation.record(dal, attested_level, readings.has_just_missed_attestations());
                 readings.record_dal(head, dal);
                 dal_read_at = Some(now);
             }
             readings.record_attestations(head, Some(attestations));
         }
 
-        let status = statuses.of(&readings);
+        let status = statuses.of(&readings, participation);
         let is_paused = alerts.pause_reason(status, u64::from(now) * 6000).is_some();
         if is_paused && !was_paused {
             let topic = Topic::of(&status.problems()[0]).to_string();
@@ -267,18 +275,32 @@ fn a_lasting_fault_alerts_before_half_of_the_allowance_is_gone_r55() {
 fn the_problem_clears_within_45_minutes_of_a_repair_r55() {
     for (case, _) in losing_cases() {
         let cleared = rate("cleared in time", case, |statuses, random| {
-            let repaired = 10 * HOUR + random.below(2 * HOUR);
+            let repaired = 10 * HOUR + random.below(4 * HOUR);
             let outcome = play(case, statuses, random, |now| now < repaired);
 
             let deadline = (repaired + 45 * MINUTE) / MINUTE * MINUTE;
-            !outcome.reported.contains(&deadline)
+            let was_reported = outcome.reported.first().is_some_and(|at| *at < repaired);
+            let alerts_again = outcome.alerts.iter().any(|(at, _)| *at > deadline);
+            was_reported && !outcome.reported.contains(&deadline) && !alerts_again
         });
         assert!(cleared >= 0.95, "{case:?}: {cleared}");
     }
 }
 
 #[test]
-fn a_relapse_alerts_again_and_one_cause_has_one_topic_r55() {
+fn one_cause_raises_alerts_under_one_topic_r55() {
+    for (case, expected) in losing_cases() {
+        let single_topic = rate("had one topic", case, |statuses, random| {
+            let outcome = play(case, statuses, random, |_| true);
+            outcome.alerts.iter().all(|(_, topic)| topic == expected)
+        });
+        assert!(single_topic >= 0.95, "{case:?}: {single_topic}");
+    }
+}
+
+/// A baker with few slots can go half an hour without a miss by chance, which looks like a repair.
+#[test]
+fn a_large_baker_is_alerted_once_for_a_fault_and_once_for_its_relapse_r55() {
     let statuses = Statuses::new();
     let large_bakers = losing_cases()
         .into_iter()

@@ -480,13 +480,19 @@ async fn a_shrinking_allowance_is_shown_and_alerts_across_a_change_of_leader_r55
     let problem = bake_until_reported(&bakery, "keeps missing attestations", miss_slots).await;
     assert!(problem.severity == Severity::Soon && problem.is_advisory);
 
-    // The next leader has no readings of its own.
+    // The next leader gets no reading of its own, so it keeps the verdict until that expires.
     bakery.chain.stub("participation", "<html>");
     let leader = bakery.world.leader().await;
     bakery.world.kill(leader);
     let survivor = leader % 3 + 1;
-    let topic = r#"cost="soon",topic="missed/attestations"} 1"#;
-    wait_for_metric(&bakery.world, survivor, topic).await;
+    bakery.wait_for_poll().await;
+    for expected in [Some(Severity::Soon), None] {
+        let is_expected = |status: &Status| {
+            let has_new_leader = status.leader.is_some_and(|id| id.0 != leader);
+            has_new_leader && severity_of(status, Code::Missed) == expected
+        };
+        bakery.status(survivor, is_expected).await;
+    }
 
     set_participation(&bakery, 3 * CYCLE, CYCLE + 1);
     let labels = format!(r#"{{key="{}",reward="attestations"}}"#, bakery.hash);

@@ -168,3 +168,31 @@ fn wallet_signature_age_s(
     // The last attestation counts too, because nodes forget hosts' addresses when they restart.
     host_age_s.into_iter().chain(key.attested_s).min()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_key_has_lapsed_only_if_its_baker_has_rights() {
+        for has_no_rights in [false, true] {
+            let key = json!({
+                "key": "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
+                "role": "consensus",
+                "authorized_keys": [],
+                "bakers": {},
+                "shared": false,
+                "signs_text": false,
+                "has_no_rights": has_no_rights,
+                "attested": [],
+                "attested_s": 9000,
+            });
+            let key = serde_json::from_value(key).unwrap();
+
+            let signatures = for_wallet(None, &key, &HostReports::default()).unwrap();
+            assert_eq!(matches!(signatures, Signatures::Lapsed), !has_no_rights);
+        }
+    }
+}

@@ -287,8 +287,8 @@ fn explain(verdict: Verdict, baker: &str, idle_severity: Severity) -> Option<Fin
             &format!("the cluster hasn't signed for {baker} recently"),
         )
         .with_command(
-            "That is normal until the key's first level and the baker's next attestation. If it \
-             persists, read the baker's log. To check again, run",
+            "That is normal until the key's first level and the baker's next attestation, and in \
+             a cycle without rights. Otherwise, read the baker's log. To check again, run",
             "quorate check",
         ),
     };
