@@ -138,15 +138,7 @@ mod tests {
     #[ignore = "needs network namespaces"]
     fn a_temporary_address_is_never_chosen_for_a_node() {
         test_kit::in_private_network(|| {
-            test_kit::shell(
-                "ip link add lan type veth peer name other
-                 echo 2 >/proc/sys/net/ipv6/conf/lan/use_tempaddr
-                 echo 0 >/proc/sys/net/ipv6/conf/lan/accept_dad
-                 ip link set lan up && ip link set other up
-                 ip address add 10.0.0.1/24 dev lan
-                 ip address add fd00::1/64 dev lan mngtmpaddr nodad
-                 timeout 20 sh -c 'until ip address show temporary -tentative | grep -q fd00; do sleep 0.1; done'",
-            );
+            test_kit::add_lan_with_temporary_address();
             let [v4, v6] = ["10.0.0.1", "fd00::1"].map(|text| text.parse::<IpAddr>().unwrap());
             let [peer_v4, peer_v6] =
                 ["10.0.0.10:8732", "[fd00::10]:8732"].map(|text| text.parse().unwrap());

@@ -83,6 +83,20 @@ pub fn shell(script: &str) {
     assert!(output.status.success(), "{script}\n{output:?}");
 }
 
+/// Gives a [private network](in_private_network) the addresses 10.0.0.1 and `fd00::1`, and a
+/// temporary one that is derived from the latter.
+pub fn add_lan_with_temporary_address() {
+    shell(
+        "ip link add lan type veth peer name other
+         echo 2 >/proc/sys/net/ipv6/conf/lan/use_tempaddr
+         echo 0 >/proc/sys/net/ipv6/conf/lan/accept_dad
+         ip link set lan up && ip link set other up
+         ip address add 10.0.0.1/24 dev lan
+         ip address add fd00::1/64 dev lan mngtmpaddr nodad
+         timeout 20 sh -c 'until ip address show temporary -tentative | grep -q fd00; do sleep 0.1; done'",
+    );
+}
+
 /// Returns whether `bytes` contains `part`. In an unoptimized build, a naive search would take
 /// minutes to scan the files of three nodes.
 pub fn contains(bytes: &[u8], part: &[u8]) -> bool {

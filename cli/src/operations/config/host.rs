@@ -100,7 +100,7 @@ pub(crate) fn parse_local_address(text: &str) -> Result<IpAddr> {
     }
 }
 
-pub(crate) fn needs_private_address() -> ExitError {
+fn needs_private_address() -> ExitError {
     ExitError::new(
         Exit::Config,
         format!(
@@ -113,8 +113,8 @@ pub(crate) fn needs_private_address() -> ExitError {
     )
 }
 
-/// Checks that a new node can safely listen on this address.
-pub(crate) fn check_address(address: IpAddr) -> Result<()> {
+/// Checks that an address is safe for a node, and will last.
+pub(super) fn check_is_suitable(address: IpAddr) -> Result<()> {
     if !is_private(address) {
         return Err(needs_private_address());
     }
@@ -125,6 +125,12 @@ pub(crate) fn check_address(address: IpAddr) -> Result<()> {
              Choose one that `ip address` doesn't mark as temporary."
         )));
     }
+    Ok(())
+}
+
+/// Checks that a new node can safely listen on this address.
+pub(crate) fn check_address(address: IpAddr) -> Result<()> {
+    check_is_suitable(address)?;
 
     for port in PORTS {
         if TcpListener::bind((address, port)).is_err() {
@@ -140,6 +146,20 @@ pub(crate) fn check_address(address: IpAddr) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::local::network::address_towards;
+
+    #[test]
+    #[ignore = "needs network namespaces"]
+    fn a_temporary_address_is_refused_even_if_the_operator_names_it() {
+        test_kit::in_private_network(|| {
+            test_kit::add_lan_with_temporary_address();
+            let temporary = address_towards("[fd00::10]:8732".parse().unwrap()).unwrap();
+
+            let error = check_is_suitable(temporary).unwrap_err();
+            assert!(error.to_string().contains("temporary"), "{error}");
+            assert_eq!(check_is_suitable("fd00::1".parse().unwrap()), Ok(()));
+        });
+    }
 
     #[test]
     fn plain_http_is_never_opened_to_the_internet() {

@@ -7,7 +7,7 @@ use node::exit::ExitError;
 use status::Status;
 use toml_edit::Table;
 
-use super::host::{HostOptions, needs_private_address};
+use super::host::{HostOptions, check_is_suitable};
 use super::settings;
 use crate::Result;
 use crate::local::machine::Machine;
@@ -67,11 +67,8 @@ pub(crate) async fn update_address(
     };
 
     let new = host.choose_address(config.octez_node.as_ref()).await?;
-    // Even if the old address was public, we only move to a private one, as in setup. On a public
-    // address, anyone could request signatures.
-    if !is_private(new) {
-        return Err(needs_private_address());
-    }
+    // This applies even if the old address was public, where anyone could request signatures.
+    check_is_suitable(new)?;
     let question = format!("Change this node's address from {old} to {new}?");
     if !prompt.ask_yes_no(&question)? {
         return Ok(false);
