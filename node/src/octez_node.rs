@@ -10,6 +10,7 @@ mod handover;
 pub mod mempool;
 mod protocol;
 
+use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +29,7 @@ use tokio::net::lookup_host;
 
 pub use self::error::OctezError;
 use crate::exit::ExitError;
-use crate::http_client::{self, describe};
+use crate::http_client::{self, describe, root_cause};
 
 /// How far the head's timestamp can be from the local clock.
 ///
@@ -295,9 +296,10 @@ impl OctezNode {
                 "If it is running and this address is private, make it listen on both \
                  addresses:\n  --rpc-addr 127.0.0.1:{DEFAULT_PORT} --rpc-addr {address}\n\
                  Its firewall must allow connections from all Quorate nodes.\n\
-                 It silently ignores an address that doesn't exist yet when it starts, as a VPN's \
-                 may not at boot. To prevent that, put this in /etc/sysctl.d on its host, and \
-                 restart it:\n  net.{family}.ip_nonlocal_bind = 1",
+                 At boot, it may start before that address exists, and then doesn't listen there. \
+                 To prevent that, put this line in /etc/sysctl.d/90-octez-node.conf on its host, \
+                 and restart systemd-sysctl and then octez-node:\n  \
+                 net.{family}.ip_nonlocal_bind = 1",
                 family = if address.is_ipv4() { "ipv4" } else { "ipv6" }
             ),
         };
@@ -385,6 +387,9 @@ impl OctezNode {
 
     fn connection_error(&self, error: reqwest::Error) -> OctezError {
         let node = self.name();
+        let is_refused = root_cause(&error)
+            .downcast_ref::<io::Error>()
+            .is_some_and(|cause| cause.kind() == ErrorKind::ConnectionRefused);
         let diagnosis = format!(
             "cannot reach octez-node at {node}: {}",
             describe(&error.without_url())
@@ -394,9 +399,11 @@ impl OctezNode {
             "start it, or use http:// if that port has no TLS"
         } else if Address::parse_user_input(&node, 80).is_ok_and(|address| address.port() == 80) {
             "start it, or add its port, usually :8732"
+        } else if is_refused {
+            "start it, and let this machine through its firewall. If it is running, it may have \
+             started before this address existed, and needs a restart"
         } else {
-            "start it, and let this machine through its firewall. If it is running, restart it, \
-             because it may have started before this address existed"
+            "start it, and let this machine through its firewall"
         };
         OctezError {
             unavailable_chain: Some(self.chain),
