@@ -18,6 +18,11 @@ dependency=/etc/systemd/system/octez-baker@main.service.d/signer.conf
 
 set_delegates() { on baker "sed -i /DELEGATES_ARGS/d $settings; echo OCTEZ_BAKER_DELEGATES_ARGS=$* >>$settings"; }
 allow_in_signatory() { on baker "echo 'generic: [$*]' >$policy; chown octez $policy"; }
+restart_signatory() {
+	# The baker is bound to the signer, so it restarts too.
+	type_in baker 'sudo systemctl restart octez-signatory@main'
+	eventually baker 'curl -f 127.0.0.1:6732/authorized_keys'
+}
 restart_baker() { type_in baker 'sudo systemctl restart octez-baker@main'; }
 
 bake_with_signatory() {
@@ -50,10 +55,10 @@ activate() {
 
 	operations=$(sed -n '/^### Register the new keys/,/^### Retire/p' "$manual/install.md" | grep -oE 'update_\w+_key' | paste -sd ,)
 	allow_in_signatory "transaction,$operations"
-	# The baker is bound to the signer, so it restarts too.
-	type_in baker 'sudo systemctl restart octez-signatory@main'
-	eventually baker 'curl -f 127.0.0.1:6732/authorized_keys'
+	restart_signatory
 	register_keys "$dir/n1.screen"
+	allow_in_signatory transaction
+	restart_signatory
 
 	require_calm "at level $(activation_level)"
 	on baker '! quorate check | grep "turned off"'
@@ -84,7 +89,7 @@ bake_with_signatory
 
 # Each restart of the baker may cost a level.
 step install_with_new_keys 2 old
-step activate 1
+step activate 2
 step retire_old_signer 1
 reboot_baker_host
 echo

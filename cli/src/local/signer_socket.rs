@@ -61,16 +61,16 @@ impl fmt::Display for SignerSocket {
     }
 }
 
-/// Returns the URI under which a wallet reaches `key` in a default remote signer. If the signer's
-/// own URI contains credentials, the operator has to fill it in.
-pub(crate) fn printable_key_uri(signer: &str, key: PublicKeyHash) -> String {
+/// Returns the URI under which a wallet reaches `key` in a default remote signer, unless the
+/// signer's own URI may contain credentials.
+pub(crate) fn printable_key_uri(signer: &str, key: PublicKeyHash) -> Option<String> {
     if signer.starts_with("unix:") {
-        return format!("{signer}?pkh={key}");
+        return Some(format!("{signer}?pkh={key}"));
     }
     if signer.contains(['@', '?']) {
-        return format!("SIGNER_URL/{key}");
+        return None;
     }
-    format!("{}/{key}", signer.trim_end_matches('/'))
+    Some(format!("{}/{key}", signer.trim_end_matches('/')))
 }
 
 #[cfg(test)]
@@ -87,11 +87,13 @@ mod tests {
             ("http://127.0.0.1:20090/", "http://127.0.0.1:20090/"),
             ("tcp://signer:7732", "tcp://signer:7732/"),
             ("unix:/run/signer", "unix:/run/signer?pkh="),
-            ("https://user:password@signer", "SIGNER_URL/"),
         ] {
             let uri = printable_key_uri(signer, key.parse().unwrap());
-            assert_eq!(uri, format!("{before_key}{key}"));
+            assert_eq!(uri, Some(format!("{before_key}{key}")));
         }
+
+        let with_password = "https://user:password@signer";
+        assert_eq!(printable_key_uri(with_password, key.parse().unwrap()), None);
     }
 
     #[test]

@@ -87,7 +87,8 @@ pub fn is_suspicious(key: &EnrolledKey, chain: ChainId, gap: Gap, level: Level) 
 
     if gap.follows_own_attestation {
         // Blocks count from the same level as the mempool does. A pause moves that level past the
-        // gap that caused it, so the same evidence can't start a second one.
+        // gap that caused it, so the same evidence can't start a second one unless the operator
+        // lowers the first level again.
         level.get() >= first_level.get().saturating_sub(WATCHED_LEVELS)
     } else {
         // The previous signer's last attestation can be at the first level itself.

@@ -107,8 +107,11 @@ async fn names_unknown_keys(
         join_with_and(names.iter().map(|name| format!("{name:?}")))
     );
     let remedy = match baker.default_signer_url() {
-        Some(_) => "start its default remote signer, and run `quorate check` again",
-        None => "import it into the wallet again",
+        Some(url) if !frontend.is_at(url.trim_end_matches('/')) => {
+            "start its default remote signer, and run `quorate check` again. Leave that signer off \
+             if it also holds a key that is in Quorate, or you can be slashed"
+        }
+        Some(_) | None => "import it into the wallet again",
     };
     let fix = format!(
         "It will fail at its next restart or protocol change. For a key that is in Quorate, run \

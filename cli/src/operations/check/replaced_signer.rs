@@ -81,8 +81,16 @@ pub(super) async fn check_is_replaced(
     for (key, uri) in keys_in_other_signers(inventory, client) {
         // The baker needs the signer at startup only for a key that its wallet lacks.
         if !client.can_sign_with(key) {
-            if can_restart && is_outside_quorate(inventory, key, uri).await {
+            if !can_restart {
+                continue;
+            }
+            if is_outside_quorate(inventory, key, uri).await {
                 report.add(needs_cached_key(client, key, uri));
+            } else {
+                report.note(format!(
+                    "Your baker needs its default remote signer for {key} at every start. We could \
+                     not confirm that this key is outside Quorate, so don't import it from there."
+                ));
             }
             continue;
         }
@@ -140,19 +148,22 @@ fn needs_cached_key(client: &WalletClient<'_>, key: PublicKeyHash, signer: &str)
         "Quorate has taken over, so the old signer of {key} can be turned off once your baker no \
          longer depends on it"
     );
-    let advice = format!(
+    let mut advice = format!(
         "Your baker asks that signer for the public key at every start. Cache the key in the \
          wallet while the signer is running, and then follow {}. Leave the baker's list of keys as \
          it is, because your installer may use it for payouts. Run this {}",
         retirement_steps(),
         client.where_to_run()
     );
+    let uri = printable_key_uri(signer, key).unwrap_or_else(|| {
+        advice.push_str(", with that signer's URL in place of SIGNER_URL");
+        format!("SIGNER_URL/{key}")
+    });
 
     // `--force` lets the import complete a watch-only alias, which the baker may be naming.
     let alias = client
         .alias_of(key)
         .map_or_else(|| format!("old-{key}"), str::to_owned);
-    let uri = printable_key_uri(signer, key);
     let import = client.command(["import", "secret", "key", &alias, &uri, "--force"]);
     Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis)
         .with_command(advice, import.text())
