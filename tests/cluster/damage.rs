@@ -4,11 +4,13 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 use test_kit::wait_for;
 use tezos::Curve;
+use tokio::time::sleep;
 
 use crate::cluster::power::wait_for_metric;
 use crate::compatibility::rolling::{SigningLoad, shut_down};
@@ -138,6 +140,23 @@ async fn the_daily_check_reports_an_invalid_configuration_and_a_hanging_read_r50
     wait_for("the daily checks", PATIENCE * 2, are_both_reported)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn a_guard_that_an_idle_node_is_about_to_rewrite_is_not_reported_as_damage_r50() {
+    let world = World::of(CURVES).await;
+    let guard = world.node(1).data_dir().join("rollback-guard");
+
+    // Wait for a lull, so that only the next empty entry causes a write.
+    let is_quiet = || async {
+        let before = fs::read(&guard).unwrap();
+        sleep(Duration::from_millis(1_200)).await;
+        fs::read(&guard).unwrap() == before
+    };
+    wait_for("a lull", PATIENCE, is_quiet).await.unwrap();
+
+    flip(&guard);
+    assert_eq!(finding(&world, 1, "cannot_restart").await, None);
 }
 
 #[tokio::test]

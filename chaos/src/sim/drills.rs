@@ -48,6 +48,24 @@ pub(super) async fn run(world: &Arc<World>) {
     }
 }
 
+/// Runs a drill in which a node must fall behind, which can't happen while the log is idle.
+async fn while_log_grows(
+    world: &Arc<World>,
+    drill: impl Future<Output = ScriptResult>,
+) -> ScriptResult {
+    let append_entries = async {
+        loop {
+            sleep(ms(1_500)).await;
+            Operator::new(world).add_entries(1).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        result = drill => result,
+        never = append_entries => never,
+    }
+}
+
 fn term(host: &Host) -> Option<u64> {
     Some(host.running()?.cluster.view().borrow().term)
 }
@@ -74,11 +92,12 @@ impl Drill {
     async fn run(mut self) -> ScriptResult {
         let leader = self.leader.machine;
         let [first, second] = self.follower_machines();
+        let world = Arc::clone(&self.world);
 
-        match self.world.plan.seed % DRILL_COUNT {
+        match world.plan.seed % DRILL_COUNT {
             1 => self.follower_is_cut_off().await,
             2 => self.leader_hangs().await,
-            3 => self.follower_is_restored().await,
+            3 => while_log_grows(&world, self.follower_is_restored()).await,
             4 => self.voter_restarts().await,
             5 => self.requests_overlap().await,
             6 => self.kill_leader_during(PartialFailure::Disk(first)).await,
@@ -96,7 +115,7 @@ impl Drill {
                 self.kill_leader_during(PartialFailure::Links(links, Filter::LargerThan(400)))
                     .await
             }
-            10 => self.distant_leader_loses_power().await,
+            10 => while_log_grows(&world, self.distant_leader_loses_power()).await,
             11 => self.leadership_follows_the_baker().await,
             12 => self.first_entries_are_lost().await,
             KEYSTORE_CHANGES => self.keystore_changes().await,

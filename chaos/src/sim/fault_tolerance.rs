@@ -1,7 +1,8 @@
 //! Checks that the fault tolerance in a node's status is real.
 //!
-//! **Invariant:** if a node has reported a fault tolerance of one for five seconds, the cluster
-//! keeps signing when any one node is stopped.
+//! **Invariant:** if a node has reported a fault tolerance of one for five seconds, or ten if a
+//! disk hangs or a link drops only Raft messages, the cluster keeps signing when any one node is
+//! stopped.
 //!
 //! The bakers send nothing during those seconds, because problems are hardest to detect in an idle
 //! cluster.
@@ -23,11 +24,14 @@ use super::request::SERVER_TIMEOUT;
 use super::rng::{RngStream, SimRng};
 use super::world::World;
 
-/// How long a node must report fault tolerance before the claim is tested.
-const STABLE_PERIOD: Duration = Duration::from_secs(5);
+/// How long the nodes can take to notice a failure that only a log entry reveals.
+const STABLE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Status messages reveal a failed link sooner, because they don't have to wait for a log entry.
+const LINK_STABLE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The status rightly reports no fault tolerance while leadership is changing hands. Some schedules
-/// rotate it more often than [`STABLE_PERIOD`], so for them a gap this short doesn't restart the
+/// rotate it more often than the stable period, so for them a gap this short doesn't restart the
 /// wait.
 const TRANSFER_GAP: Duration = Duration::from_millis(300);
 
@@ -131,6 +135,17 @@ impl ActiveFailure {
     }
 }
 
+/// Returns how long the nodes may take to notice the failure. With none, the shorter period is used.
+const fn stable_period(active: Option<&ActiveFailure>) -> Duration {
+    match active {
+        Some(ActiveFailure {
+            failure: PartialFailure::Disk(_) | PartialFailure::Links(_, Filter::Raft),
+            ..
+        }) => STABLE_PERIOD,
+        Some(_) | None => LINK_STABLE_PERIOD,
+    }
+}
+
 fn clear(world: &World, active: &mut Option<ActiveFailure>) {
     if let Some(ActiveFailure { failure, fault }) = active.take() {
         failure.end(world);
@@ -138,8 +153,8 @@ fn clear(world: &World, active: &mut Option<ActiveFailure>) {
     }
 }
 
-/// Waits until some node has reported fault tolerance for [`STABLE_PERIOD`], or returns `false` if
-/// none ever does. Clears the partial failure once every node has detected it.
+/// Waits until some node has reported fault tolerance for the [`stable_period`], or returns `false`
+/// if none ever does. Clears the partial failure once every node has detected it.
 async fn wait_for_stable_claim(
     world: &World,
     machines: &[Machine],
@@ -157,7 +172,7 @@ async fn wait_for_stable_claim(
 
     while claims
         .values()
-        .all(|period| period.end.duration_since(period.start) < STABLE_PERIOD)
+        .all(|period| period.end.duration_since(period.start) < stable_period(active.as_ref()))
     {
         let now = Instant::now();
         for machine in machines {
@@ -171,7 +186,11 @@ async fn wait_for_stable_claim(
             world.coverage.count("status: detected a partial failure");
             clear(world, active);
         }
-        if began.elapsed() > SIGNING_DEADLINE.saturating_mul(3) {
+        if began.elapsed()
+            > SIGNING_DEADLINE
+                .saturating_mul(3)
+                .saturating_add(STABLE_PERIOD)
+        {
             return false;
         }
         sleep(Duration::from_millis(100)).await;

@@ -9,6 +9,7 @@ mod crashes;
 mod formats;
 mod hellos;
 mod hostile;
+mod idle;
 mod impostors;
 mod leaders;
 mod read_barrier;

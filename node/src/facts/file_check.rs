@@ -30,9 +30,11 @@ const RECHECK_MINUTES: u32 = 10;
 const TIMEOUT_MINUTES: u32 = 10;
 
 /// A check must fail this many times in a row, because it can catch a file in the middle of an
-/// update. The pauses add up to more than the time that an idle node takes to rewrite its guard.
-const FAILURES_TO_REPORT: usize = 3;
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// update.
+const FAILURES_TO_REPORT: u32 = 3;
+
+/// How long after a log entry the rollback guard can take to follow.
+const GUARD_DELAY: Duration = Duration::from_secs(1);
 
 /// The name under which the result is kept among the node's faults.
 const COMPONENT: &str = "files";
@@ -104,9 +106,16 @@ impl Observer {
     }
 
     fn find_persistent_fault(&self) -> Option<Fault> {
+        // A node repairs its guard with the next write, so the pauses must outlast an idle period.
+        // Slow disks prolong that period, and the next check then withdraws the report.
+        let idle_period = self.config.times.idle_max().saturating_add(GUARD_DELAY);
+        let pause = idle_period
+            .checked_div(FAILURES_TO_REPORT - 1)
+            .unwrap_or(idle_period);
+
         for _ in 1..FAILURES_TO_REPORT {
             self.find_fault()?;
-            std::thread::sleep(PAUSE_AFTER_FAILURE);
+            std::thread::sleep(pause);
         }
         self.find_fault()
     }

@@ -149,7 +149,7 @@ fn voting_only_node_can_add_a_device_and_recovery_requests_no_fencing_order() {
             .contains("n4  can sign")
     );
 
-    // An idle leader appends an entry every 1.5 s. Two entries leave it enough time to request a
+    // An idle leader appends an entry every 6.5 s. Two entries leave it enough time to request a
     // fencing order several times.
     let applied = || {
         let status: serde_json::Value =

@@ -63,21 +63,13 @@ pub(super) fn unscheduled(world: &World, since: Duration) -> usize {
 }
 
 /// Returns whether leadership has been stable for the last `period` of a fault that began at
-/// `since`, apart from rotations and one correction of a rotation.
+/// `since`, apart from rotations.
+///
+/// A single handover may come at any time, because some faults are slow to show: a device only once
+/// it signs, and a slightly slow disk only after several levels.
 pub(super) fn has_settled(world: &World, since: Duration, period: Duration) -> bool {
     let period_began = world.history.elapsed().saturating_sub(period);
-    unscheduled(world, period_began) == 0 || only_corrects_a_rotation(world, since)
-}
-
-/// Returns whether the only unscheduled term since `since` directly follows a rotation. A slow
-/// device shows only once it signs, so the leader's first chance to react can come that late.
-fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
-    let terms = all(world);
-    let mut pairs = terms.iter().zip(terms.iter().skip(1));
-    unscheduled(world, since) == 1
-        && pairs.any(|(previous, term)| {
-            previous.began >= since && previous.is_rotation && !term.is_rotation
-        })
+    unscheduled(world, period_began) == 0 || unscheduled(world, since) == 1
 }
 
 impl fmt::Display for Term {

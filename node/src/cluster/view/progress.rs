@@ -266,11 +266,11 @@ fn adopt_reported_leader(view: &mut View) {
     }
 }
 
-/// Appends an empty entry whenever the leader's log has been idle. Runs until it is aborted.
+/// Appends an empty entry whenever the leader's log has been idle for more than a level. Runs until
+/// it is aborted.
 pub(in crate::cluster) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<RaftNode>) {
-    // This plus the time to reach a target must stay below the five seconds within which a stuck
-    // node is documented to be reported.
-    let idle_max = context.times.election_max.saturating_mul(3);
+    let idle_max = context.times.idle_max();
+    let write_limit = context.times.election_max.saturating_mul(3);
     let mut view = context.view.subscribe();
 
     loop {
@@ -281,7 +281,9 @@ pub(in crate::cluster) async fn append_idle_noops(context: Arc<Context>, raft_no
         let is_idle = timeout(pause, grown).await.is_err();
 
         if is_idle && view.borrow().is_leader && !mutant::active(Mutant::NoEmptyEntry) {
-            timeout(idle_max, raft_node.raft.write_blank()).await.ok();
+            timeout(write_limit, raft_node.raft.write_blank())
+                .await
+                .ok();
         }
     }
 }
