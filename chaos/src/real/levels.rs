@@ -12,8 +12,6 @@ use self::trial::{Fault, Trial};
 use super::measure;
 use crate::baker::LevelResult;
 
-const HEALTHY_LEVELS: usize = 2;
-
 /// One row of the results.
 #[derive(Debug)]
 pub(crate) struct Situation {
@@ -53,13 +51,12 @@ pub(crate) async fn measure(
             // A failover changes the leader and the order, so each trial needs a new cluster.
             let mut trial = Trial::start(setup, fault, seed).await?;
 
-            let mut healthy_wait = Duration::ZERO;
-            for _ in 0..HEALTHY_LEVELS {
-                let level = trial.bake().await?;
-                healthy_wait = level.waited;
-                if fault.hits_leader() {
-                    healthy.levels.push(level);
-                }
+            // A new cluster's first level is slower than any that a baker would see later.
+            trial.bake().await?;
+            let level = trial.bake().await?;
+            let healthy_wait = level.waited;
+            if fault.hits_leader() {
+                healthy.levels.push(level);
             }
 
             let worst = trial.worst_level(healthy_wait).await?;
