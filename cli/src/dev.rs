@@ -54,9 +54,11 @@ const STILL_RUNNING: &str = "\nThe cluster is still running. Press Ctrl-C to sto
 /// Runs `quorate dev` until Ctrl-C. Call this on the main thread, because the kernel kills the
 /// nodes when the thread that started them exits.
 pub(crate) fn run(options: &DevOptions) -> Result<()> {
-    let runtime = tokio::runtime::Runtime::new().map_err(ExitError::failed)?;
+    let runtime = tokio::runtime::Runtime::new()
+        .map_err(|error| ExitError::failed(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(async {
-        let mut signals = Signals::catch().map_err(ExitError::failed)?;
+        let mut signals = Signals::catch()
+            .map_err(|error| ExitError::failed(format!("cannot catch signals: {error}")))?;
 
         // A signal cancels `run_cluster`, which drops the cluster and thereby kills its nodes.
         tokio::select! {
@@ -104,7 +106,9 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
 fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
     let mut plan = Plan {
         dir,
-        program: env::current_exe().map_err(ExitError::failed)?,
+        program: env::current_exe().map_err(|error| {
+            ExitError::failed(format!("cannot find the quorate executable: {error}"))
+        })?,
         signer_port: options.signer_port,
         curves: options.keys.clone(),
         signatures: Some("auto"),
@@ -188,7 +192,7 @@ async fn lock(dir: &Path) -> Result<File> {
     let path = dir.join("lock");
     let file = File::create(&path).map_err(file_error(&path))?;
     // Clear close-on-exec so that the nodes inherit the lock.
-    fcntl_setfd(&file, FdFlags::empty()).map_err(ExitError::failed)?;
+    fcntl_setfd(&file, FdFlags::empty()).map_err(|errno| file_error(&path)(errno.into()))?;
 
     let _progress = Progress::countdown("Waiting for the previous run to exit", LOCK_TIMEOUT);
     let locked = deadline::wait_for("the lock", LOCK_TIMEOUT, || async {

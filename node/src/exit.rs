@@ -6,7 +6,9 @@ use std::io;
 use hsm::{HsmError, HsmErrorKind};
 pub use raft_store::cause::Cause;
 use raft_store::data_dir::{DataDirError, REPLACE_ADVICE};
+use raft_store::disk::FileError;
 use status::manual;
+use tezos::RandomnessError;
 use tezos::sanitize::shell_quote;
 
 /// An exit code, following `sysexits.h`. The systemd unit doesn't restart the node after 64, 65, 66
@@ -92,7 +94,7 @@ impl ExitError {
     /// Creates the error for a node whose data is unusable, and adds the advice for `cause`.
     pub(crate) fn storage(cause: Cause, evidence: impl Display) -> Self {
         let message = match cause {
-            Cause::Other => return Self::io(evidence),
+            Cause::Other => return Self::new(Exit::Io, evidence),
             Cause::DataDamaged | Cause::Distrusted => format!(
                 "{evidence}; starting this node could lead to double signing. Never restore its \
                  data directory or copy one from another node. If the data is lost, leave this node \
@@ -114,9 +116,30 @@ impl ExitError {
         Self::new(Exit::Failed, message)
     }
 
-    /// Creates an error with [`Exit::Io`].
-    pub fn io(message: impl Display) -> Self {
-        Self::new(Exit::Io, message)
+    /// Creates an error with [`Exit::Io`], from a message that says what we were doing.
+    ///
+    /// This doesn't accept a bare [`io::Error`], whose "Permission denied" would tell the operator
+    /// nothing. For a file, convert a [`FileError`] instead.
+    pub fn io(message: impl Into<String>) -> Self {
+        Self::new(Exit::Io, message.into())
+    }
+}
+
+impl From<FileError> for ExitError {
+    fn from(error: FileError) -> Self {
+        Self::new(Exit::Io, error)
+    }
+}
+
+impl From<RandomnessError> for ExitError {
+    fn from(error: RandomnessError) -> Self {
+        Self::new(Exit::Io, error)
+    }
+}
+
+impl From<getrandom::Error> for ExitError {
+    fn from(error: getrandom::Error) -> Self {
+        RandomnessError::Source(error).into()
     }
 }
 

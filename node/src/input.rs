@@ -15,12 +15,12 @@ mod secrets;
 mod tests;
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 
 use zeroize::Zeroizing;
 
-pub use errors::{suspicious_character_hint, with_advice};
+pub use errors::{ReadError, suspicious_character_hint, with_advice};
 pub use json::{extract_json, parse_untrusted_json};
 pub use paths::{expand_path, expand_path_argument, is_hidden};
 pub use secrets::{check_not_secret, starts_secret_key, without_secrets};
@@ -41,29 +41,48 @@ const COMPRESSION_FORMATS: [(&[u8], &str); 5] = [
 ];
 
 /// Reads a text file or a pipe.
-pub fn read_text_file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, String> {
-    File::open(path)
-        .map_err(|error| format!("cannot be read: {error}"))
-        .and_then(|file| decode_text(&read_bytes(file, bytes_max)?))
-        .map_err(|problem| format!("{}: {problem}", path.display()))
+pub fn read_text_file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, ReadError> {
+    let bytes = File::open(path)
+        .and_then(|file| read_one_past(file, bytes_max))
+        .map_err(|cause| ReadError::Io {
+            path: path.to_owned(),
+            cause,
+        })?;
+
+    check_size(&bytes, bytes_max)
+        .and_then(|()| decode_text(&bytes))
+        .map_err(|problem| ReadError::Content {
+            path: path.to_owned(),
+            problem,
+        })
 }
 
 /// Reads to the end without decoding, and fails if there are more than `bytes_max` bytes.
 pub fn read_bytes(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
+    let bytes =
+        read_one_past(reader, bytes_max).map_err(|error| format!("cannot be read: {error}"))?;
+    check_size(&bytes, bytes_max)?;
+    Ok(bytes)
+}
+
+/// Reads at most one byte more than `bytes_max`, which is enough for [`check_size`].
+fn read_one_past(reader: impl Read, bytes_max: usize) -> io::Result<Zeroizing<Vec<u8>>> {
     // Allocate up front, because growing the buffer would leave copies of a secret in memory.
     let limit = bytes_max.saturating_add(1);
     let mut bytes = Zeroizing::new(Vec::with_capacity(limit));
     reader
         .take(u64::try_from(limit).unwrap_or(u64::MAX))
-        .read_to_end(&mut bytes)
-        .map_err(|error| format!("cannot be read: {error}"))?;
+        .read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
 
+fn check_size(bytes: &[u8], bytes_max: usize) -> Result<(), String> {
     if bytes.len() > bytes_max {
         return Err(format!(
             "is larger than {bytes_max} bytes; check that this is the right file"
         ));
     }
-    Ok(bytes)
+    Ok(())
 }
 
 /// Returns whether the `format` field of a JSON file is greater than `supported`.

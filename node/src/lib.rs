@@ -18,6 +18,7 @@ pub mod hello;
 pub mod http;
 pub mod http_client;
 pub mod input;
+pub mod json_file;
 pub mod keys;
 mod log_limiter;
 pub mod metrics;

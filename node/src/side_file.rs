@@ -37,7 +37,7 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
 
 pub(crate) fn store(path: &Path, value: &impl Serialize) -> io::Result<()> {
     let bytes = serde_json::to_vec(value)?;
-    run_blocking(|| disk::write_atomically(path, &[&bytes]))
+    Ok(run_blocking(|| disk::write_atomically(path, &[&bytes]))?)
 }
 
 /// A `format` field that deserializes only if it has this number.

@@ -3,6 +3,7 @@
 //! Unless it says otherwise, no function returns after a failed fsync: see [`exit_on_io_error`].
 
 pub mod durability;
+mod error;
 pub mod mount;
 
 use std::{
@@ -13,8 +14,8 @@ use std::{
 };
 
 use rustix::fs::{Advice, fadvise};
-use rustix::process::geteuid;
-use tezos::sanitize::shell_quote;
+
+pub use self::error::FileError;
 
 /// The exit code of a process whose disk failed (`EX_IOERR`).
 pub const EXIT_IO: u8 = 74;
@@ -41,7 +42,7 @@ pub fn exit_on_io_error(operation: &str, path: &Path, error: &dyn std::error::Er
 
 /// Durably replaces a file with the concatenation of `pieces`, and gives it mode 0600. A crash at
 /// any point leaves either the old or the new contents.
-pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
+pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> Result<(), FileError> {
     let (file, staged) = stage(path, pieces)?;
     sync(&file, &staged);
     rename(&staged, path)
@@ -49,23 +50,22 @@ pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
 
 /// Like [`write_atomically`], but returns after a failed fsync. It can safely be repeated, because
 /// each call writes a new file.
-pub(crate) fn try_write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(crate) fn try_write_atomically(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let (file, staged) = stage(path, &[content])?;
 
     #[expect(clippy::disallowed_methods, reason = "the directory is synced next")]
     file.sync_all()
         .and_then(|()| fs::rename(staged, path))
         .and_then(|()| File::open(parent(path))?.sync_all())
-        .map_err(|error| with_path_context(path, error))
+        .map_err(FileError::at(path))
 }
 
 /// Writes the temporary file that will replace `path`, without syncing it.
-fn stage(path: &Path, pieces: &[&[u8]]) -> io::Result<(File, PathBuf)> {
+fn stage(path: &Path, pieces: &[&[u8]]) -> Result<(File, PathBuf), FileError> {
     let staged = staging_path(path);
-    let mut file = create_private(&staged).map_err(|error| with_path_context(&staged, error))?;
+    let mut file = create_private(&staged).map_err(FileError::at(&staged))?;
     for piece in pieces {
-        file.write_all(piece)
-            .map_err(|error| with_path_context(&staged, error))?;
+        file.write_all(piece).map_err(FileError::at(&staged))?;
     }
     Ok((file, staged))
 }
@@ -95,31 +95,32 @@ pub(crate) fn overwrite(
     expected: &[u8],
     offset: usize,
     bytes: &[u8],
-) -> io::Result<bool> {
+) -> Result<bool, FileError> {
     let Ok(mut file) = OpenOptions::new().read(true).write(true).open(path) else {
         return Ok(false);
     };
     let mut found = Vec::new();
-    file.read_to_end(&mut found)
-        .map_err(|error| with_path_context(path, error))?;
+    file.read_to_end(&mut found).map_err(FileError::at(path))?;
     if found != expected {
         return Ok(false);
     }
 
-    let offset = u64::try_from(offset).map_err(io::Error::other)?;
+    let offset = u64::try_from(offset)
+        .map_err(io::Error::other)
+        .map_err(FileError::at(path))?;
     file.write_all_at(bytes, offset)
         .and_then(|()| file.sync_data())
-        .map_err(|error| with_path_context(path, error))?;
+        .map_err(FileError::at(path))?;
     Ok(true)
 }
 
 /// Durably renames a file or directory within one file system.
-pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
     #[expect(
         clippy::disallowed_methods,
         reason = "this is the durable wrapper around `fs::rename`"
     )]
-    fs::rename(from, to).map_err(|error| with_path_context(to, error))?;
+    fs::rename(from, to).map_err(FileError::at(to))?;
 
     sync_dir(parent(to))?;
     if parent(from) != parent(to) {
@@ -130,32 +131,30 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Returns whether `path` exists. Unlike [`Path::exists`], this doesn't mistake an error for
 /// absence.
-pub fn exists(path: &Path) -> io::Result<bool> {
-    fs::exists(path).map_err(|error| with_path_context(path, error))
+pub fn exists(path: &Path) -> Result<bool, FileError> {
+    fs::exists(path).map_err(FileError::at(path))
 }
 
 /// Removes a file or a directory tree, and succeeds if it doesn't exist.
-pub fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> Result<(), FileError> {
     let removed = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
     };
     match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(with_path_context(path, error))
-        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(FileError::new(path, error)),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
 /// Copies the files in `from` to the new directory `to`, without syncing them.
-pub fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to).map_err(|error| with_path_context(to, error))?;
-    for entry in fs::read_dir(from).map_err(|error| with_path_context(from, error))? {
-        let entry = entry?;
+pub fn copy_files(from: &Path, to: &Path) -> Result<(), FileError> {
+    fs::create_dir(to).map_err(FileError::at(to))?;
+    for entry in fs::read_dir(from).map_err(FileError::at(from))? {
+        let entry = entry.map_err(FileError::at(from))?;
         let copy = to.join(entry.file_name());
-        fs::copy(entry.path(), &copy).map_err(|error| with_path_context(&copy, error))?;
+        fs::copy(entry.path(), &copy).map_err(FileError::at(&copy))?;
     }
     Ok(())
 }
@@ -196,53 +195,44 @@ pub fn first_unused_path(prefix: &Path) -> PathBuf {
 
 /// Fsyncs an existing file and its directory. Call this before relying on a file that a killed
 /// process could have left only in the page cache.
-pub fn sync_file(path: &Path) -> io::Result<()> {
-    sync(
-        &File::open(path).map_err(|error| with_path_context(path, error))?,
-        path,
-    );
+pub fn sync_file(path: &Path) -> Result<(), FileError> {
+    sync(&File::open(path).map_err(FileError::at(path))?, path);
     sync_dir(parent(path))
 }
 
 /// Durably truncates a file to `length` bytes.
-pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
+pub fn truncate(path: &Path, length: u64) -> Result<(), FileError> {
     let file = OpenOptions::new()
         .write(true)
         .open(path)
-        .map_err(|error| with_path_context(path, error))?;
-    file.set_len(length)
-        .map_err(|error| with_path_context(path, error))?;
+        .map_err(FileError::at(path))?;
+    file.set_len(length).map_err(FileError::at(path))?;
     sync(&file, path);
     Ok(())
 }
 
 /// Fsyncs a directory, so that its entries survive a power cut.
-pub fn sync_dir(path: &Path) -> io::Result<()> {
-    sync(
-        &File::open(path).map_err(|error| with_path_context(path, error))?,
-        path,
-    );
+pub fn sync_dir(path: &Path) -> Result<(), FileError> {
+    sync(&File::open(path).map_err(FileError::at(path))?, path);
     Ok(())
 }
 
 /// Durably creates a directory and any missing parents, with mode 0700.
-pub fn create_dir(path: &Path) -> io::Result<()> {
+pub fn create_dir(path: &Path) -> Result<(), FileError> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|error| with_path_context(path, error))?;
+        .map_err(FileError::at(path))?;
     sync_ancestors(path)
 }
 
 /// Fsyncs a directory and its ancestors, up to the mount point or the first one that this user
 /// can't open. RocksDB, for example, syncs its own directory but not the entry in the parent.
-pub fn sync_ancestors(path: &Path) -> io::Result<()> {
-    let absolute = path
-        .canonicalize()
-        .map_err(|error| with_path_context(path, error))?;
+pub fn sync_ancestors(path: &Path) -> Result<(), FileError> {
+    let absolute = path.canonicalize().map_err(FileError::at(path))?;
     let device = fs::metadata(&absolute)
-        .map_err(|error| with_path_context(&absolute, error))?
+        .map_err(FileError::at(&absolute))?
         .dev();
 
     for dir in absolute.ancestors() {
@@ -252,7 +242,7 @@ pub fn sync_ancestors(path: &Path) -> io::Result<()> {
         match File::open(dir) {
             Ok(file) => sync(&file, dir),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
-            Err(error) => return Err(with_path_context(dir, error)),
+            Err(error) => return Err(FileError::new(dir, error)),
         }
     }
     Ok(())
@@ -265,46 +255,6 @@ pub fn staging_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(".new");
     path.with_file_name(name)
-}
-
-/// Adds the path and a suggested fix to a file system error, preserving its kind.
-#[must_use]
-pub fn with_path_context(path: &Path, error: io::Error) -> io::Error {
-    let text = format!(
-        "{}: {error}; {}",
-        path.display(),
-        advice(parent(path), error.kind())
-    );
-    io::Error::new(error.kind(), text)
-}
-
-/// Suggests a fix for an error with a file in `dir`.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "most kinds of error have no specific fix"
-)]
-fn advice(dir: &Path, kind: io::ErrorKind) -> String {
-    match kind {
-        io::ErrorKind::PermissionDenied if is_owned_by_current_user(dir) => {
-            let dir = shell_quote(dir);
-            format!("fix its ownership with `sudo chown -R --reference={dir} {dir}`")
-        }
-        io::ErrorKind::PermissionDenied => "run this as the user who owns it".to_owned(),
-        io::ErrorKind::ReadOnlyFilesystem => format!(
-            "remount the disk read-write. If it is already writable, systemd is restricting the \
-             node's access: run `systemctl edit quorate` and add the lines `[Service]` and \
-             `ReadWritePaths=-{}`",
-            shell_quote(dir)
-        ),
-        io::ErrorKind::NotFound => "check that its disk is mounted".to_owned(),
-        io::ErrorKind::StorageFull => "free up space on this disk".to_owned(),
-        io::ErrorKind::QuotaExceeded => "free up space or raise the disk quota".to_owned(),
-        _ => "check `dmesg` for disk errors".to_owned(),
-    }
-}
-
-fn is_owned_by_current_user(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw())
 }
 
 fn sync(file: &File, path: &Path) {

@@ -131,6 +131,6 @@ impl RollbackGuard {
 
     /// Durably writes the guard in format 1, as a clean shutdown does.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        disk::write_atomically(path, &[&codec::encode(self)?])
+        Ok(disk::write_atomically(path, &[&codec::encode(self)?])?)
     }
 }

@@ -16,7 +16,7 @@ use std::{fs, io};
 use parking_lot::Mutex;
 
 use crate::codec::{self, CodecError, FORMAT};
-use crate::disk;
+use crate::disk::{self, FileError};
 use crate::types::{LogId, SnapshotMeta};
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl SnapshotFile {
     /// Reads and checks the published snapshot.
     pub(crate) fn read(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         let _published = self.published.lock();
-        read(&self.path).map_err(|error| disk::with_path_context(&self.path, error))
+        Ok(read(&self.path).map_err(FileError::at(&self.path))?)
     }
 }
 

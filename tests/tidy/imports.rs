@@ -19,7 +19,7 @@ const CLI_LAYERS: [&str; 10] = [
     "ui",
 ];
 
-const NODE_LAYERS: [&str; 26] = [
+const NODE_LAYERS: [&str; 27] = [
     "run",
     "admin",
     "ops",
@@ -43,6 +43,7 @@ const NODE_LAYERS: [&str; 26] = [
     "tasks",
     "exit",
     "admission",
+    "json_file",
     "own_address",
     "http_client",
     "tls_provider",

@@ -68,5 +68,5 @@ fn write_page(path: &Path, page: &str) -> Result<(), ResultsError> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(write_error)?;
     }
-    disk::write_atomically(path, &[page.as_bytes()]).map_err(write_error)
+    disk::write_atomically(path, &[page.as_bytes()]).map_err(|error| write_error(error.into()))
 }

@@ -158,5 +158,8 @@ pub(super) fn inside(steps: &Steps, programs: &Programs) -> io::Result<()> {
 
     let outcome = lab.judge.lock().outcome.clone();
     lab.log(&outcome.to_string());
-    disk::write_atomically(Path::new(OUTCOME_FILE), &[&serde_json::to_vec(&outcome)?])
+    Ok(disk::write_atomically(
+        Path::new(OUTCOME_FILE),
+        &[&serde_json::to_vec(&outcome)?],
+    )?)
 }

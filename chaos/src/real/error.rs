@@ -37,9 +37,12 @@ pub(crate) enum ScenarioError {
 }
 
 impl ScenarioError {
-    pub(crate) fn file(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn file<E: Into<io::Error>>(path: impl Into<PathBuf>) -> impl FnOnce(E) -> Self {
         let path = path.into();
-        move |source| Self::File { path, source }
+        move |source| Self::File {
+            path,
+            source: source.into(),
+        }
     }
 
     pub(crate) fn system(what: &'static str) -> impl FnOnce(io::Error) -> Self {

@@ -141,6 +141,7 @@ impl Network {
             executable.display()
         );
         disk::write_atomically(&program, &[script.as_bytes()])
+            .map_err(io::Error::from)
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .map_err(ScenarioError::file(&program))?;
 

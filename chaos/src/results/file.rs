@@ -59,6 +59,6 @@ impl Results {
         let mut text =
             serde_json::to_vec_pretty(self).map_err(|error| write_error(error.into()))?;
         text.push(b'\n');
-        disk::write_atomically(path, &[&text]).map_err(write_error)
+        disk::write_atomically(path, &[&text]).map_err(|error| write_error(error.into()))
     }
 }

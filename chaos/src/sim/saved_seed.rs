@@ -99,7 +99,7 @@ impl SavedSeed {
         raft_store::disk::write_atomically(&path, &[&text]).map_err(|error| {
             SavedSeedError::File {
                 path: path.clone(),
-                error,
+                error: error.into(),
             }
         })?;
         Ok(path)

@@ -12,7 +12,7 @@ use std::path::Path;
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
 use node::input::{CONFIG_BYTES_MAX, read_text_file};
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 
 use super::choice::ClusterProfile;
 use super::frontend::Frontend;
@@ -180,10 +180,12 @@ impl Connection {
         }
 
         // The record goes first, because the configuration can be rebuilt from it.
-        write(
-            &self.slot.record_file(),
-            &self.record.encode().map_err(ExitError::io)?,
-        )?;
+        let record_file = self.slot.record_file();
+        let record = self
+            .record
+            .encode()
+            .map_err(|error| FileError::new(&record_file, error.into()))?;
+        write(&record_file, &record)?;
 
         let Some(new) = new else {
             return Ok(());
@@ -195,7 +197,7 @@ impl Connection {
         {
             self.back_up(old, new)?;
         }
-        disk::rename(&draft, &path).map_err(ExitError::io)
+        Ok(disk::rename(&draft, &path)?)
     }
 
     fn back_up(&self, old: &HaproxyConfig, new: &HaproxyConfig) -> Result<()> {
@@ -270,9 +272,9 @@ impl WriteLock {
             file.lock()?;
             Ok(file)
         };
-        locked()
+        Ok(locked()
             .map(|file| Self { _file: file })
-            .map_err(|error| ExitError::io(disk::with_path_context(&path, error)))
+            .map_err(FileError::at(&path))?)
     }
 }
 
@@ -288,11 +290,12 @@ fn unsuitable_settings(machine: &Machine) -> Vec<&'static str> {
 }
 
 fn read_additions(path: &Path) -> Result<Additions> {
-    if !disk::exists(path).map_err(ExitError::io)? {
+    if !disk::exists(path)? {
         return Ok(Additions::default());
     }
 
-    let text = read_text_file(path, CONFIG_BYTES_MAX).map_err(ExitError::io)?;
+    let text =
+        read_text_file(path, CONFIG_BYTES_MAX).map_err(|error| ExitError::new(Exit::Io, error))?;
     Additions::parse(&text).ok_or_else(|| {
         ExitError::failed(format!(
             "{} must start with a section, such as `global` or `listen stats`",

@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use node::exit::ExitError;
 use node::facts::{HostReport, Roster, RosterNode, SignedMembership};
 use node::input::parse_untrusted_json;
 use rules::names::NodeName;
@@ -217,7 +216,7 @@ pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
 /// responded there.
 pub(crate) async fn signed_lists(record: &ConnectionRecord) -> Result<Responses> {
     let mut nonce = [0; 32];
-    getrandom::fill(&mut nonce).map_err(ExitError::io)?;
+    getrandom::fill(&mut nonce)?;
     let ask = async |ops: String| {
         let response = signed_list(&ops, &nonce).await;
         (ops, response)

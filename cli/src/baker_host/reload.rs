@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use node::exit::ExitError;
 use node::keys::device::listeners::Listener;
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 
 use super::haproxy_config::HaproxyConfig;
 use super::slot::{ConnectionSlot, read, write, write_like};
@@ -41,11 +41,11 @@ pub(crate) fn record(slot: &ConnectionSlot, attempt: impl FnOnce() -> Result<()>
         // The marker's date identifies the version of the file that has failed.
         version
             .and_then(|version| File::open(&marker)?.set_modified(version))
-            .map_err(ExitError::io)?;
+            .map_err(FileError::at(&marker))?;
         keep_failed_config(slot)?;
         return Err(error);
     }
-    disk::remove(&marker).map_err(ExitError::io)
+    Ok(disk::remove(&marker)?)
 }
 
 /// Keeps a copy for the operator to investigate, because the previous settings may be restored.

@@ -150,7 +150,9 @@ fn start_daemon(slot: &ConnectionSlot) -> Result<()> {
         if running.argv().iter().any(|word| word == "-W")
             && let Some(master) = running.pid.try_into().ok().and_then(Pid::from_raw)
         {
-            return kill_process(master, Signal::USR2).map_err(ExitError::io);
+            return kill_process(master, Signal::USR2).map_err(|error| {
+                ExitError::io(format!("cannot reload HAProxy (process {master}): {error}"))
+            });
         }
         // Version 0.7.0 started HAProxy without one.
         haproxy.args(["-sf", &running.pid.to_string()]);
@@ -216,7 +218,8 @@ pub(crate) fn start_follower() -> Result<()> {
 
 /// Returns the path at which this program is installed.
 fn installed_program() -> Result<PathBuf> {
-    let path = std::env::current_exe().map_err(ExitError::io)?;
+    let path = std::env::current_exe()
+        .map_err(|error| ExitError::io(format!("cannot find the quorate executable: {error}")))?;
     // Linux adds this suffix if an upgrade replaces the executable while we wait at a prompt.
     let replaced = path
         .to_str()

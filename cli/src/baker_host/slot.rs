@@ -7,8 +7,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use node::exit::ExitError;
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 
 use super::haproxy_config::HaproxyConfig;
 use crate::Result;
@@ -121,7 +120,7 @@ pub(super) fn read(path: &Path) -> Result<Option<String>> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ExitError::io(disk::with_path_context(path, error))),
+        Err(error) => Err(FileError::new(path, error).into()),
     }
 }
 
@@ -141,7 +140,7 @@ pub(super) fn write_like(
 ) -> Result<()> {
     let original = fs::metadata(original).ok();
     if !fs::read_to_string(path).is_ok_and(|old| old == text) {
-        disk::write_atomically(path, &[text.as_bytes()]).map_err(ExitError::io)?;
+        disk::write_atomically(path, &[text.as_bytes()])?;
     }
 
     let mut mode = NEW_FILE_MODE;
@@ -155,13 +154,12 @@ pub(super) fn write_like(
 
 /// Takes away the permissions that `source` lacks from an existing copy of it.
 pub(super) fn restrict(copy: &Path, source: &Path) -> Result<()> {
-    let mode = fs::metadata(copy).map_err(ExitError::io)?.mode();
+    let mode = fs::metadata(copy).map_err(FileError::at(copy))?.mode();
     set_mode(copy, mode, Some(source))
 }
 
 fn set_mode(path: &Path, mut mode: u32, source: Option<&Path>) -> Result<()> {
-    let with_path = |error| ExitError::io(disk::with_path_context(path, error));
-    let file = fs::metadata(path).map_err(with_path)?;
+    let file = fs::metadata(path).map_err(FileError::at(path))?;
     if let Some(source) = source.and_then(|source| fs::metadata(source).ok()) {
         mode &= widest_mode_of_copy(source.mode(), file.gid() == source.gid());
     }
@@ -170,7 +168,8 @@ fn set_mode(path: &Path, mut mode: u32, source: Option<&Path>) -> Result<()> {
     if mode & PERMISSION_BITS == file.mode() & PERMISSION_BITS {
         return Ok(());
     }
-    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(with_path)
+    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(FileError::at(path))?;
+    Ok(())
 }
 
 const fn widest_mode_of_copy(source_mode: u32, has_same_group: bool) -> u32 {

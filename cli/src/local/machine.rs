@@ -13,7 +13,7 @@ use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
 use node::exit::{Cause, ExitError};
 use node::run::harden;
 use raft_store::data_dir::{DataDir, layout};
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 use raft_store::identity::ClusterState;
 use rules::member::Member;
 use rustix::net::sockopt::socket_peercred;
@@ -52,7 +52,7 @@ impl Machine {
         work: impl AsyncFnOnce(&Self) -> Result<()>,
     ) -> Result<()> {
         let machine = Self {
-            config_file: std::path::absolute(file).map_err(ExitError::io)?,
+            config_file: std::path::absolute(file).map_err(FileError::at(file))?,
         };
         if (machine.uses_standard_paths() || machine.is_data_dir_forbidden())
             && !geteuid().is_root()
@@ -212,7 +212,10 @@ impl Machine {
 
         let mut child = self.spawn_node()?;
         while node.status().await.is_err() {
-            if let Some(status) = child.try_wait().map_err(ExitError::io)? {
+            let exit_status = child
+                .try_wait()
+                .map_err(|error| ExitError::io(format!("cannot wait for the node: {error}")))?;
+            if let Some(status) = exit_status {
                 return Err(ExitError {
                     exit: exit_from_code(status.code()),
                     ..self.last_exit_error()
@@ -251,7 +254,7 @@ impl Machine {
                 .append(true)
                 .create(true)
                 .open(&log)
-                .map_err(|error| ExitError::io(disk::with_path_context(&log, error)))
+                .map_err(FileError::at(&log))
         };
         quorate_command(&self.config_file, "node")
             // A separate process group keeps Ctrl-C from reaching the node.
@@ -260,7 +263,7 @@ impl Machine {
             .stdout(open_log()?)
             .stderr(open_log()?)
             .spawn()
-            .map_err(ExitError::io)
+            .map_err(|error| ExitError::io(format!("cannot start the node: {error}")))
     }
 
     /// Returns the ID of the process that listens on the admin socket, if any.
@@ -283,7 +286,9 @@ impl Machine {
 
         // Even if there is a service, the operator may have started the node manually.
         if let Some(pid) = self.pid()? {
-            kill_process(pid, Signal::TERM).map_err(ExitError::io)?;
+            kill_process(pid, Signal::TERM).map_err(|error| {
+                ExitError::io(format!("cannot stop the node (process {pid}): {error}"))
+            })?;
             while !has_exited(pid) {
                 sleep(POLL_INTERVAL).await;
             }

@@ -33,17 +33,14 @@ impl SignerFile {
     /// Reads a JSON file, without checking whether it's still in use.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
-        let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
-        // Octez's directories are private, and `read_text_file` wouldn't suggest running as root.
-        fs::metadata(path).map_err(unreadable)?;
-
-        let text = input::read_text_file(path, EXPORT_BYTES_MAX)?;
+        let text =
+            input::read_text_file(path, EXPORT_BYTES_MAX).map_err(|error| error.with_advice())?;
         let json = input::extract_json(&text).map_err(|error| format!("{name}: {error}"))?;
 
         // Get the time after reading, so that we notice a concurrent write.
         let modified = fs::metadata(path)
             .and_then(|metadata| metadata.modified())
-            .map_err(unreadable)?;
+            .map_err(|error| format!("{name}: cannot be read: {error}"))?;
         Ok(Self {
             text: json.to_owned(),
             modified,

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use node::config::Config;
 use node::exit::{Exit, ExitError};
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tezos::sanitize::shell_quote;
@@ -48,9 +48,7 @@ fn drop_privileges(dir: &Path) -> Result<()> {
     // user's directory. A link doesn't count, since it could lead to any of root's files.
     let owner = match fs::symlink_metadata(dir.join("identity")) {
         Ok(identity) if identity.is_file() && identity.nlink() == 1 => Some(identity),
-        Ok(_) | Err(_) => {
-            metadata(dir).map_err(|error| ExitError::io(disk::with_path_context(dir, error)))?
-        }
+        Ok(_) | Err(_) => metadata(dir).map_err(FileError::at(dir))?,
     };
     if let Some(owner) = owner
         && owner.uid() != 0
@@ -134,21 +132,23 @@ pub(crate) fn chown_to_service_user(dir: &Path) -> Result<()> {
     if !geteuid().is_root() || service.uid() == 0 {
         return Ok(());
     }
-    create_dir_for(&service, dir).map_err(ExitError::io)
+    create_dir_for(&service, dir)
 }
 
-fn create_dir_for(owner: &Metadata, dir: &Path) -> io::Result<()> {
+fn create_dir_for(owner: &Metadata, dir: &Path) -> Result<()> {
     // The new owner must be able to traverse the parent directories.
     if let Some(parent) = dir.parent() {
         DirBuilder::new()
             .recursive(true)
             .mode(0o755)
-            .create(parent)?;
+            .create(parent)
+            .map_err(FileError::at(parent))?;
     }
     disk::create_dir(dir)?;
 
-    if fs::metadata(dir)?.uid() == 0 && is_empty(dir) {
-        chown(dir, Some(owner.uid()), Some(owner.gid()))?;
+    let metadata = fs::metadata(dir).map_err(FileError::at(dir))?;
+    if metadata.uid() == 0 && is_empty(dir) {
+        chown(dir, Some(owner.uid()), Some(owner.gid())).map_err(FileError::at(dir))?;
     }
     Ok(())
 }

@@ -102,7 +102,9 @@ impl Task {
     /// Reads the task in the child, and leaves its input on standard input.
     pub(crate) fn receive() -> Result<Self> {
         let mut request = String::new();
-        io::stdin().read_line(&mut request).map_err(ExitError::io)?;
+        io::stdin()
+            .read_line(&mut request)
+            .map_err(|error| ExitError::io(format!("cannot read the worker's task: {error}")))?;
         serde_json::from_str(&request).map_err(ExitError::failed)
     }
 }

@@ -51,10 +51,10 @@ pub(crate) fn write_octez_files(export: &WatermarkExport, dir: &Path) -> Result<
         }
     }
 
-    disk::create_dir(dir).map_err(ExitError::io)?;
+    disk::create_dir(dir)?;
     for (name, text) in &merged {
         let path = dir.join(name);
-        disk::write_atomically(&path, &[text.as_bytes()]).map_err(ExitError::io)?;
+        disk::write_atomically(&path, &[text.as_bytes()])?;
         output::line(&format!("wrote {}", path.display()));
     }
     Ok(())

@@ -49,10 +49,8 @@ async fn try_back_up(machine: &Machine) -> Result<()> {
 /// Writes a backup into a directory, and returns its path.
 pub(crate) fn write(export: &WatermarkExport, dir: &Path) -> Result<PathBuf> {
     user::check_links(dir)?;
-    disk::create_dir(dir).map_err(ExitError::io)?;
-    export
-        .write_into(dir, BackupKind::Requested)
-        .map_err(ExitError::io)
+    disk::create_dir(dir)?;
+    Ok(export.write_into(dir, BackupKind::Requested)?)
 }
 
 /// Tells the cluster about a backup, so that its status shows it.
@@ -65,7 +63,7 @@ pub(crate) async fn record(node: &AdminClient, export: &WatermarkExport) -> Resu
 /// Deletes all but the newest backups of the node that made this export.
 pub(crate) fn prune(export: &WatermarkExport, dir: &Path, keep: usize) -> Result<()> {
     for (kind, keep) in [(BackupKind::Requested, keep), (BackupKind::AfterChange, 1)] {
-        export.prune(dir, kind, keep).map_err(ExitError::io)?;
+        export.prune(dir, kind, keep)?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use node::cluster::MemberSpec;
 use node::exit::ExitError;
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 use status::Status;
 
 use super::backups::{self, read_each};
@@ -52,7 +52,10 @@ pub(crate) fn mark_started(machine: &Machine, status: &Status) -> Result<()> {
     }
 
     let marker = machine.path_in_config_dir(DIR).join(STARTED);
-    disk::write_atomically(&marker, &[own_fingerprint(status)?.as_bytes()]).map_err(ExitError::io)
+    Ok(disk::write_atomically(
+        &marker,
+        &[own_fingerprint(status)?.as_bytes()],
+    )?)
 }
 
 /// Returns whether the running node has started the recovery. A machine that has since joined another
@@ -72,14 +75,14 @@ pub(super) fn started_by(machine: &Machine) -> Result<Option<String>> {
     match fs::read_to_string(&marker) {
         Ok(fingerprint) => Ok(Some(fingerprint)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ExitError::io(disk::with_path_context(&marker, error))),
+        Err(error) => Err(FileError::new(&marker, error).into()),
     }
 }
 
 /// Exports the watermarks of the local node, which must be stopped.
 pub(crate) fn export_disk(machine: &Machine) -> Result<()> {
     let dir = machine.path_in_config_dir(DIR);
-    disk::create_dir(&dir).map_err(ExitError::io)?;
+    disk::create_dir(&dir)?;
 
     backups::write(&machine.export_disk()?, &dir)?;
     Ok(())
@@ -105,17 +108,18 @@ pub(crate) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<()
     // leaves the highest watermarks in place.
     let mut backups = read_each(backups)?;
     backups.sort_by_key(|backup| Reverse(backup.applied));
-    disk::create_dir(&dir).map_err(ExitError::io)?;
+    disk::create_dir(&dir)?;
 
     let unused_paths = (0..usize::MAX)
         .map(|number| dir.join(format!("{BACKUP_PREFIX}{number}.json")))
         .filter(|path| !earlier.contains(path));
     for (backup, path) in backups.iter().zip(unused_paths) {
-        let json = serde_json::to_vec(backup).map_err(ExitError::io)?;
-        disk::write_atomically(&path, &[&json]).map_err(ExitError::io)?;
+        let json =
+            serde_json::to_vec(backup).map_err(|error| FileError::new(&path, error.into()))?;
+        disk::write_atomically(&path, &[&json])?;
     }
     for file in earlier {
-        disk::remove(&file).map_err(ExitError::io)?;
+        disk::remove(&file)?;
     }
     Ok(())
 }
@@ -126,11 +130,10 @@ pub(crate) fn archive(machine: &Machine) -> Result<()> {
     if !dir.exists() {
         return Ok(());
     }
-    disk::rename(
+    Ok(disk::rename(
         &dir,
         &disk::first_unused_path(&machine.path_in_config_dir("recovered-")),
-    )
-    .map_err(ExitError::io)
+    )?)
 }
 
 fn is_backup(file: &Path) -> bool {

@@ -85,5 +85,6 @@ fn back_up(admin: &Admin) -> io::Result<()> {
     }
 
     export.write_into(dir, BackupKind::AfterChange)?;
-    export.prune(dir, BackupKind::AfterChange, KEEP)
+    export.prune(dir, BackupKind::AfterChange, KEEP)?;
+    Ok(())
 }

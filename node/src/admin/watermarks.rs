@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 
 use raft_store::data_dir::PeerRecords;
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 use raft_store::replica::system_clock;
 use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
@@ -19,6 +18,7 @@ use super::Admin;
 use super::types::KeyPolicyReport;
 use crate::cluster::Cluster;
 use crate::facts::NodeNames;
+use crate::json_file;
 use crate::keys::threshold_keys::{SplitHistory, ThresholdKeys};
 
 /// The version of the export. A reader refuses a version that it does not know.
@@ -206,10 +206,11 @@ impl WatermarkExport {
     }
 
     /// Deletes all but the newest backups of this kind that came from the same source.
-    pub fn prune(&self, dir: &Path, kind: BackupKind, keep: usize) -> io::Result<()> {
+    pub fn prune(&self, dir: &Path, kind: BackupKind, keep: usize) -> Result<(), FileError> {
         let mut backups = Vec::new();
-        for entry in fs::read_dir(dir).map_err(|error| disk::with_path_context(dir, error))? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
+        for entry in fs::read_dir(dir).map_err(FileError::at(dir))? {
+            let entry = entry.map_err(FileError::at(dir))?;
+            let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with(&self.prefix()) && BackupKind::of_file(&name) == Some(kind) {
                 backups.push(dir.join(name));
             }
@@ -224,7 +225,7 @@ impl WatermarkExport {
     }
 
     /// Writes a backup into `dir` and returns its path. File names sort by log index.
-    pub fn write_into(&self, dir: &Path, kind: BackupKind) -> io::Result<PathBuf> {
+    pub fn write_into(&self, dir: &Path, kind: BackupKind) -> Result<PathBuf, FileError> {
         // Two processes can write a backup of the same name at once, and would then share one
         // temporary file. Some network file systems can't lock a directory, which must not prevent
         // the backup.
@@ -234,13 +235,12 @@ impl WatermarkExport {
         }
 
         let file = self.path_in(dir, kind);
-        let text = serde_json::to_vec_pretty(self)?;
-        disk::write_atomically(&file, &[&text, b"\n"])?;
+        json_file::write(&file, self)?;
 
         // Scripts written for the earliest builds copy these fixed names, so keep them current.
         for name in ["marks.json", "watermarks.json"] {
             if dir.join(name).exists() {
-                disk::write_atomically(&dir.join(name), &[&text, b"\n"])?;
+                json_file::write(&dir.join(name), self)?;
             }
         }
         Ok(file)

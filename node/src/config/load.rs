@@ -10,7 +10,7 @@ use super::checker::Checker;
 use super::raw::RawConfig;
 use super::{Config, DEFAULT_CONFIG_PATH, Diagnostics};
 use crate::exit::{Exit, ExitError};
-use crate::input;
+use crate::input::{self, ReadError};
 
 /// The maximum size of a `node.toml`. This is many times the size of the example with all settings.
 pub(super) const BYTES_MAX: usize = 256 * 1024;
@@ -49,16 +49,15 @@ impl Config {
     }
 }
 
-fn unreadable(file: &Path, error: &str) -> ExitError {
-    // `read_text_file` only returns a message, so open the file again to learn the kind of error.
-    let advice = match std::fs::File::open(file).map_err(|error| error.kind()) {
-        Err(ErrorKind::NotFound) => {
+fn unreadable(file: &Path, error: &ReadError) -> ExitError {
+    let advice = match error.io_kind() {
+        Some(ErrorKind::NotFound) => {
             "run this command on a node, or choose another file with `--config`".to_owned()
         }
-        Err(ErrorKind::PermissionDenied) if geteuid().as_raw() >= FIRST_LOGIN_UID => {
+        Some(ErrorKind::PermissionDenied) if geteuid().as_raw() >= FIRST_LOGIN_UID => {
             return ExitError::needs_root();
         }
-        Err(ErrorKind::PermissionDenied) => format!(
+        Some(ErrorKind::PermissionDenied) => format!(
             "use `sudo`. If the node's user cannot read it, run `chgrp quorate {0}` and `chmod g+r \
              {0}`, and give that user access to the directory",
             shell_quote(file)

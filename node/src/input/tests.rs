@@ -37,21 +37,39 @@ fn a_file_that_is_not_text_is_explained() {
     ] {
         let path = dir.path().join("saved");
         raft_store::disk::write_atomically(&path, &[content]).unwrap();
-        let error = read_text_file(&path, 100).unwrap_err();
+        let error = read_text_file(&path, 100).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
         assert!(error.starts_with(&path.display().to_string()), "{error}");
     }
 
-    let error = read_text_file(dir.path(), 100).unwrap_err();
+    let error = read_text_file(dir.path(), 100).unwrap_err().to_string();
     assert!(error.contains("directory"), "{error}");
     let error = read_text_file(&dir.path().join("none"), 100).unwrap_err();
+    assert_eq!(error.io_kind(), Some(io::ErrorKind::NotFound));
+    let error = error.to_string();
     assert!(error.contains("cannot be read: No such file"), "{error}");
 }
 
 #[test]
+fn only_a_forbidden_file_gets_the_advice_to_use_root() {
+    for kind in [io::ErrorKind::PermissionDenied, io::ErrorKind::NotFound] {
+        let error = ReadError::Io {
+            path: "keys.toml".into(),
+            cause: kind.into(),
+        };
+        let text = error.with_advice();
+        assert!(text.starts_with(&error.to_string()), "{text}");
+        assert_eq!(
+            text.ends_with("as root"),
+            kind == io::ErrorKind::PermissionDenied
+        );
+    }
+}
+
+#[test]
 fn a_pipe_is_read_like_a_file() {
-    let (reader, mut writer) = std::io::pipe().unwrap();
-    std::io::Write::write_all(&mut writer, b"\xef\xbb\xbfsecret\n").unwrap();
+    let (reader, mut writer) = io::pipe().unwrap();
+    io::Write::write_all(&mut writer, b"\xef\xbb\xbfsecret\n").unwrap();
     drop(writer);
     assert_eq!(
         *decode_text(&read_bytes(reader, 100).unwrap()).unwrap(),

@@ -25,6 +25,7 @@ use super::share::{self, Share};
 use crate::config::KeystoreConfig;
 use crate::exit::{Exit, ExitError};
 use crate::input;
+use crate::json_file;
 
 /// A generous limit, since a share file is under 2,000 bytes long.
 const FILE_BYTES_MAX: usize = 16_384;
@@ -207,8 +208,7 @@ impl ShareFile {
             secret: self.secret.clone(),
         };
 
-        let text = serde_json::to_vec_pretty(&json).map_err(ExitError::io)?;
-        disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
+        Ok(json_file::write(path, &json)?)
     }
 
     /// Stores this share in `dir` as the newest one for its key, keeping those from other splits.
@@ -240,7 +240,7 @@ impl ShareFile {
         if replaces_other_split {
             let next = next_file_number(&stored, key);
             let old = dir.join(format!("{key}.old-{next}.{EXTENSION}"));
-            disk::rename(&newest, &old).map_err(ExitError::io)?;
+            disk::rename(&newest, &old)?;
         }
 
         self.write(&newest)?;
@@ -343,9 +343,9 @@ pub(super) fn delete(dir: &Path, ids: &BTreeSet<Digest>) -> Result<(), ExitError
 }
 
 fn remove(path: &Path) -> Result<(), ExitError> {
-    disk::remove(path).map_err(ExitError::io)?;
+    disk::remove(path)?;
     if let Some(dir) = path.parent() {
-        disk::sync_dir(dir).map_err(ExitError::io)?;
+        disk::sync_dir(dir)?;
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raft_store::data_dir::layout;
-use raft_store::disk;
+use raft_store::disk::FileError;
 use rules::state::State;
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
@@ -30,6 +30,7 @@ use super::share_file::{self, ShareFile};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
 use crate::input;
+use crate::json_file;
 
 const FORMAT: u32 = 1;
 
@@ -76,8 +77,7 @@ impl ThresholdKeys {
     pub fn update(config: &Config, change: impl FnOnce(&mut Self)) -> Result<Self, ExitError> {
         // Both the node and commands update the file, so lock it from the read until the write.
         let lock_path = config.data_dir.join(layout::THRESHOLD_KEYS_LOCK);
-        let _lock = lock(&lock_path)
-            .map_err(|error| ExitError::io(disk::with_path_context(&lock_path, error)))?;
+        let _lock = lock(&lock_path).map_err(FileError::at(&lock_path))?;
 
         let mut records = Self::load(config)?;
         change(&mut records);
@@ -86,12 +86,7 @@ impl ThresholdKeys {
             format: FORMAT,
             keys: records.by_key.clone(),
         };
-        let bytes = serde_json::to_vec_pretty(&json).map_err(ExitError::io)?;
-        disk::write_atomically(
-            &config.data_dir.join(layout::THRESHOLD_KEYS),
-            &[&bytes, b"\n"],
-        )
-        .map_err(ExitError::io)?;
+        json_file::write(&config.data_dir.join(layout::THRESHOLD_KEYS), &json)?;
         Ok(records)
     }
 
@@ -295,7 +290,7 @@ fn read(path: &Path) -> Result<ThresholdKeys, ExitError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(ThresholdKeys::default());
         }
-        Err(error) => return Err(ExitError::io(disk::with_path_context(path, error))),
+        Err(error) => return Err(FileError::new(path, error).into()),
     };
 
     if let Ok(json) = serde_json::from_slice::<Json>(&bytes)

@@ -139,7 +139,7 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
         return read_supplies(Path::new(SYSFS_DIR));
     };
 
-    let text = input::read_text_file(path, FILE_BYTES_MAX)?;
+    let text = input::read_text_file(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
     match trim(&text).to_lowercase().as_str() {
         "mains" => Ok(Power::Mains),
         "battery" => Ok(Power::Battery),

@@ -11,6 +11,7 @@ use crate::cause::Cause;
 use crate::codec::{CodecError, NewerFormat};
 use crate::database::StoreError;
 use crate::disk::EXIT_IO;
+use crate::disk::FileError;
 use crate::rollback_guard::RollbackError;
 
 /// The data is damaged (`EX_DATAERR`).
@@ -101,6 +102,12 @@ pub enum DataDirError {
     RolledBack { path: PathBuf, error: RollbackError },
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl From<FileError> for DataDirError {
+    fn from(error: FileError) -> Self {
+        Self::Io(error.into())
+    }
 }
 
 impl DataDirError {

@@ -12,7 +12,7 @@ use super::guard_file::StoredGuard;
 use super::layout::file_id;
 use super::{DataDirError, directory};
 use crate::database::Log;
-use crate::disk;
+use crate::disk::FileError;
 use crate::rollback_guard::RollbackGuard;
 use crate::types::vote_is_at_least;
 
@@ -62,7 +62,7 @@ fn merge_mirror(guard: RollbackGuard, path: &Path) -> Result<RollbackGuard, Data
             // The mirror has just been configured. It will be written when the store is opened, so
             // only its directory has to exist.
             let dir = path.parent().unwrap_or(path);
-            fs::metadata(dir).map_err(|error| disk::with_path_context(dir, error))?;
+            fs::metadata(dir).map_err(FileError::at(dir))?;
             return Ok(guard);
         }
         if may_be_unmounted(path) {

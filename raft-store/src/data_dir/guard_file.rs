@@ -122,14 +122,19 @@ impl Location {
     fn replace(&self, content: &[u8]) -> io::Result<()> {
         match self {
             Self::DataDir(files) => files.write(GUARD, content),
-            Self::Mirror(path) => disk::try_write_atomically(path, content),
+            Self::Mirror(path) => Ok(disk::try_write_atomically(path, content)?),
         }
     }
 
     fn overwrite(&self, expected: &[u8], update: &Update) -> io::Result<bool> {
         match self {
             Self::DataDir(files) => files.overwrite(GUARD, expected, update.offset, &update.slot),
-            Self::Mirror(path) => disk::overwrite(path, expected, update.offset, &update.slot),
+            Self::Mirror(path) => Ok(disk::overwrite(
+                path,
+                expected,
+                update.offset,
+                &update.slot,
+            )?),
         }
     }
 }

@@ -22,10 +22,11 @@ use super::files::Files;
 use super::guard_check::{check_guard, read_guards};
 use super::layout::{CONVERTING, DATABASE, GUARD, IDENTITY, LEGACY_GUARD, PEERS, SNAPSHOT};
 use crate::codec::{self, forms::Form};
+use crate::disk::{self, FileError};
 use crate::hello::Boot;
 use crate::identity::{ClusterBinding, ClusterState, Identity, NodeKey};
+use crate::state_machine;
 use crate::types::{LogId, Vote};
-use crate::{disk, state_machine};
 
 // Rejected PINs must be carried over, because retrying one could lock the HSM.
 const LEGACY_REJECTED_PINS: &str = "refused-pins";
@@ -167,11 +168,11 @@ fn move_rejected_pins(path: &Path) -> io::Result<()> {
             disk::rename(&entry.path(), &new_pins.join(entry.file_name()))?;
         }
     }
-    disk::remove(&old_pins)
+    Ok(disk::remove(&old_pins)?)
 }
 
 fn sync_files_in(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir).map_err(|error| disk::with_path_context(dir, error))? {
+    for entry in fs::read_dir(dir).map_err(FileError::at(dir))? {
         disk::sync_file(&entry?.path())?;
     }
     Ok(())

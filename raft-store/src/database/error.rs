@@ -10,7 +10,7 @@ use rocksdb::ErrorKind;
 
 use crate::cause::Cause;
 use crate::codec::{CodecError, NewerFormat};
-use crate::disk;
+use crate::disk::FileError;
 
 /// A failure to open or read the database.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +22,12 @@ pub enum StoreError {
     NewerVersion { path: PathBuf, error: NewerFormat },
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl From<FileError> for StoreError {
+    fn from(error: FileError) -> Self {
+        Self::Io(error.into())
+    }
 }
 
 impl StoreError {
@@ -59,10 +65,7 @@ impl StoreError {
         if is_missing || matches!(kind, ErrorKind::Corruption | ErrorKind::InvalidArgument) {
             Self::damaged(&damaged_file(path, text), text)
         } else {
-            Self::Io(disk::with_path_context(
-                path,
-                io::Error::other(error.to_string()),
-            ))
+            Self::Io(FileError::new(path, io::Error::other(error.to_string())).into())
         }
     }
 
@@ -93,7 +96,7 @@ impl StoreError {
         if Cause::of_storage(&error) == Cause::DataDamaged {
             Self::damaged(path, error.to_string())
         } else {
-            Self::Io(disk::with_path_context(path, error))
+            Self::Io(FileError::new(path, error).into())
         }
     }
 }

@@ -33,7 +33,7 @@ pub(in crate::commands) struct ApplyArgs {
 impl ApplyArgs {
     pub(in crate::commands) fn run(self, config: &Path) -> Result<()> {
         let text = input::read_text_file(&self.file, CONFIG_BYTES_MAX)
-            .map_err(|error| ExitError::new(Exit::Config, error))?;
+            .map_err(|error| ExitError::new(Exit::Config, error.with_advice()))?;
         let wanted = keys_file::parse(&text).map_err(|errors| {
             ExitError::new(Exit::Config, format!("{}: {errors}", self.file.display()))
         })?;

@@ -407,7 +407,9 @@ fn read_file_in_container(process: Process, path: &Path) -> Result<Option<String
 fn read_regular_file(path: &Path) -> Result<Option<String>, String> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => Ok(Some(
-            input::read_text_file(path, CONFIG_BYTES_MAX)?.to_string(),
+            input::read_text_file(path, CONFIG_BYTES_MAX)
+                .map_err(|error| error.to_string())?
+                .to_string(),
         )),
         Ok(_) => Err(format!("{} is not a regular file", path.display())),
         Err(error) => none_if_missing(path, &error),

@@ -12,7 +12,7 @@ use node::config::{Config, EqualSettings, PlainHttp};
 use node::exit::{Exit, ExitError};
 use node::input::{self, CONFIG_BYTES_MAX};
 use node::octez_node::OctezNode;
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 use rules::names::NodeName;
 use rustix::fs::{Mode, OFlags};
 use status::manual;
@@ -63,12 +63,12 @@ impl InitialConfig<'_> {
             .recursive(true)
             .mode(0o755)
             .create(&config_dir)
-            .map_err(ExitError::io)?;
+            .map_err(FileError::at(&config_dir))?;
 
         // An existing password may still protect the key files of an earlier node.
         if !password_file.exists() {
             let mut random = Zeroizing::new([0; 24]);
-            getrandom::fill(&mut *random).map_err(ExitError::io)?;
+            getrandom::fill(&mut *random)?;
             let password = Zeroizing::new(hex::encode(&random));
             write_secret(
                 &password_file,
@@ -83,7 +83,7 @@ impl InitialConfig<'_> {
             user: None,
             group: fs::metadata(password_file).ok().map(|file| file.gid()),
         };
-        install(&machine.config_file, text.as_bytes(), access).map_err(ExitError::io)
+        install(&machine.config_file, text.as_bytes(), access)
     }
 
     fn render(&self, data_dir: &str, password_file: &Path) -> Result<String> {
@@ -185,9 +185,10 @@ pub(crate) fn move_address(machine: &Machine, old: IpAddr, new: IpAddr) -> Resul
 
 /// Replaces the text of `node.toml`.
 pub(crate) fn replace(machine: &Machine, text: &str) -> Result<()> {
-    let file = fs::canonicalize(&machine.config_file).map_err(ExitError::io)?;
+    let file =
+        fs::canonicalize(&machine.config_file).map_err(FileError::at(&machine.config_file))?;
     let config = validate(machine, text)?;
-    let previous = fs::metadata(&file).map_err(ExitError::io)?;
+    let previous = fs::metadata(&file).map_err(FileError::at(&file))?;
     let mut access = Access {
         mode: previous.mode(),
         user: Some(previous.uid()),
@@ -212,7 +213,7 @@ pub(crate) fn replace(machine: &Machine, text: &str) -> Result<()> {
         }
     }
 
-    install(&file, text.as_bytes(), access).map_err(ExitError::io)
+    install(&file, text.as_bytes(), access)
 }
 
 /// Writes a file that only the owner of the data directory can read.
@@ -223,11 +224,12 @@ pub(crate) fn write_secret(path: &Path, secret: &[u8], data_dir: &Path) -> Resul
         user: owner.as_ref().map(|dir| dir.uid()),
         group: owner.as_ref().map(|dir| dir.gid()),
     };
-    install(path, secret, access).map_err(ExitError::io)
+    install(path, secret, access)
 }
 
 fn read(machine: &Machine) -> Result<Zeroizing<String>> {
-    input::read_text_file(&machine.config_file, CONFIG_BYTES_MAX).map_err(ExitError::io)
+    input::read_text_file(&machine.config_file, CONFIG_BYTES_MAX)
+        .map_err(|error| ExitError::new(Exit::Io, error))
 }
 
 fn parse(text: &str) -> Result<DocumentMut> {
@@ -256,17 +258,19 @@ struct Access {
 }
 
 /// Writes a file so that its content, permissions and ownership all appear at once.
-fn install(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
+fn install(path: &Path, bytes: &[u8], access: Access) -> Result<()> {
     let staged = disk::staging_path(path);
     disk::write_atomically(&staged, &[bytes])?;
+    set_access(&staged, access).map_err(FileError::at(&staged))?;
+    Ok(disk::rename(&staged, path)?)
+}
 
+fn set_access(path: &Path, access: Access) -> io::Result<()> {
     // We may be root, so don't follow a symlink or block on a FIFO that someone has swapped in.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let file = File::from(rustix::fs::open(&staged, flags, Mode::empty())?);
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
     fchown(&file, access.user, access.group)?;
-    file.set_permissions(Permissions::from_mode(access.mode))?;
-
-    disk::rename(&staged, path)
+    file.set_permissions(Permissions::from_mode(access.mode))
 }
 
 #[cfg(test)]
@@ -291,6 +295,17 @@ mod tests {
         limits = { body_ms = 70, in_flight_max = 9 }
         tls = { certificate = "/inviter/certificate", key = "/inviter/key" }
     "#;
+
+    #[test]
+    fn an_error_names_the_file_that_caused_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let machine = Machine {
+            config_file: dir.path().join("missing.toml"),
+        };
+        let error = replace(&machine, INVITER).unwrap_err();
+        assert_eq!(error.exit, Exit::Io);
+        assert!(error.message.contains("missing.toml: No such"), "{error}");
+    }
 
     #[test]
     fn a_new_node_inherits_the_equal_settings_and_reports_the_required_ones() {

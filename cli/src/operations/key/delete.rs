@@ -42,9 +42,9 @@ pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result
     }
 
     for path in &paths {
-        disk::remove(path).map_err(ExitError::io)?;
+        disk::remove(path)?;
         if let Some(dir) = path.parent() {
-            disk::sync_dir(dir).map_err(ExitError::io)?;
+            disk::sync_dir(dir)?;
         }
     }
     with_node(file, async |node| unload(&node, keys).await)

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use node::exit::ExitError;
 use node::input;
-use raft_store::disk;
+use node::json_file;
 use serde::{Deserialize, Serialize};
 use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
 
@@ -51,7 +51,7 @@ impl FullKeyFile {
         let keys = keys.iter().map(|key| {
             Ok(Key {
                 public_key: key.public_key().clone(),
-                encrypted_secret: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
+                encrypted_secret: key.encrypt(password.as_bytes())?,
             })
         });
 
@@ -89,8 +89,7 @@ impl FullKeyFile {
     }
 
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
-        let text = serde_json::to_vec_pretty(self).map_err(ExitError::io)?;
-        disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
+        Ok(json_file::write(path, self)?)
     }
 
     /// Saves the split counter. Failure is only a warning, because the key may have come from a

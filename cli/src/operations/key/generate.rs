@@ -2,7 +2,6 @@
 
 use hsm::KeyName;
 use node::config::{Config, TokenSource};
-use node::exit::ExitError;
 use tezos::{Curve, SecretKey};
 
 use super::key_files::KeyFiles;
@@ -27,7 +26,7 @@ impl Generate {
 
         let has_hsm_options = self.copyable || !self.name.is_empty();
         let files = KeyFiles::new(keystore, has_hsm_options)?;
-        let secret = SecretKey::generate(self.curve).map_err(ExitError::io)?;
+        let secret = SecretKey::generate(self.curve)?;
         let path = files.write(&secret)?;
 
         let public_key = secret.public_key();

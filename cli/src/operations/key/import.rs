@@ -89,7 +89,7 @@ impl Import {
         let reencrypt = |share: &ShareFile| -> Result<ShareSecret> {
             let secret = self.input.decrypt_share(share, Some(files.password))?;
             let password = files.password.read()?;
-            let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+            let encrypted = secret.encrypt(password.as_bytes())?;
             Ok(ShareSecret::Encrypted(encrypted))
         };
         let source = self.input.file();

@@ -49,7 +49,7 @@ impl<'a> KeyFiles<'a> {
             ));
         }
 
-        let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+        let encrypted = secret.encrypt(password.as_bytes())?;
         file::write(self.dir, secret.public_key(), &encrypted).map_err(|error| {
             ExitError::io(format!("cannot write to {}: {error}", self.dir.display()))
         })

@@ -85,7 +85,8 @@ pub(crate) fn read_authorized_keys(path: &Path) -> Result<Vec<PublicKey>, String
         value: PublicKey,
     }
 
-    let text = input::read_text_file(path, CONFIG_BYTES_MAX)?;
+    let text =
+        input::read_text_file(path, CONFIG_BYTES_MAX).map_err(|error| error.with_advice())?;
     let json = input::extract_json(&text).map_err(|reason| format!("the file {reason}"))?;
     let entries: Vec<Entry> = serde_json::from_str(json)
         .map_err(|error| format!("this is not octez-signer's authorized_keys file: {error}"))?;

@@ -12,7 +12,7 @@ use node::keys::password::Password;
 use node::keys::share::ShareReport;
 use node::keys::share_file::{ShareFile, ShareSecret};
 use node::peers::invitation::InvitationCode;
-use raft_store::disk;
+use raft_store::disk::{self, FileError};
 use rules::NodeId;
 use serde::Serialize;
 use tezos::{
@@ -158,7 +158,7 @@ impl Split {
             return self.store_next_to_shares(keys, &password);
         }
 
-        disk::create_dir(&self.out).map_err(ExitError::io)?;
+        disk::create_dir(&self.out)?;
         let number =
             self.number_after(source.as_ref().map_or(0, |source| source.last_split_number));
 
@@ -206,7 +206,7 @@ impl Split {
     /// used Octez's format, but without a split counter the nodes couldn't tell retired shares from
     /// current ones.
     fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage> {
-        disk::create_dir(&self.out).map_err(ExitError::io)?;
+        disk::create_dir(&self.out)?;
         let path = self.out.join(FULL_KEY_FILE);
 
         let number = self.number_after(0);
@@ -289,8 +289,7 @@ impl Split {
             let count = if self.companion { 2 } else { 1 };
             let keys = (0..count)
                 .map(|_| SecretKey::generate(Curve::Bls12_381))
-                .collect::<Result<_, _>>()
-                .map_err(ExitError::io)?;
+                .collect::<Result<_, _>>()?;
             return Ok((keys, None));
         }
 
@@ -335,7 +334,7 @@ impl Split {
             } else {
                 self.out.join(format!("node-{node}/{hash}.share"))
             };
-            let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+            let encrypted = secret.encrypt(password.as_bytes())?;
             let share = ShareFile {
                 sharing: sharing.clone(),
                 holder: node,
@@ -366,12 +365,14 @@ impl Split {
 /// Writes a share, then reads it back and decrypts it the way that its node will.
 fn write_and_verify(share: &ShareFile, file: &Path, password: &str) -> Result<()> {
     if let Some(dir) = file.parent() {
-        disk::create_dir(dir).map_err(ExitError::io)?;
+        disk::create_dir(dir)?;
     }
     share.write(file)?;
 
-    let text = input::read_text_file(file, CONFIG_BYTES_MAX).map_err(ExitError::io)?;
-    let written = ShareFile::parse(&text).map_err(ExitError::io)?;
+    let text = input::read_text_file(file, CONFIG_BYTES_MAX)
+        .map_err(|error| ExitError::new(Exit::Io, error))?;
+    let written = ShareFile::parse(&text)
+        .map_err(|error| ExitError::io(format!("{}: {error}", file.display())))?;
     written.decrypt(file, &Password::new(password.as_bytes()))?;
     Ok(())
 }
@@ -394,7 +395,7 @@ fn usage_error(message: &str) -> ExitError {
 
 fn sharing_error(error: SharingError) -> ExitError {
     match error {
-        SharingError::Randomness(_) => ExitError::io(error),
+        SharingError::Randomness(error) => error.into(),
         SharingError::Curve | SharingError::Holders | SharingError::Threshold => ExitError::new(
             Exit::Config,
             format!("{error}; omit `--key` to generate a new key"),
@@ -407,7 +408,7 @@ fn check_empty(dir: &Path) -> Result<()> {
     match std::fs::read_dir(dir).map(|mut names| names.next()) {
         Ok(None) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(ExitError::io(disk::with_path_context(dir, error))),
+        Err(error) => Err(FileError::new(dir, error).into()),
         Ok(Some(_)) => Err(ExitError::new(
             Exit::Config,
             format!(
@@ -420,5 +421,5 @@ fn check_empty(dir: &Path) -> Result<()> {
 
 /// Borrows the format of invitation codes, which detects typos in a password copied from paper.
 fn generate_password() -> Result<String> {
-    Ok(InvitationCode::random().map_err(ExitError::io)?.to_string())
+    Ok(InvitationCode::random()?.to_string())
 }

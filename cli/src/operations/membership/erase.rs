@@ -235,12 +235,12 @@ fn erase_data(config: &Config, key_files: &[PathBuf]) -> Result<()> {
         .chain(&side_files)
         .chain(&config.rollback_guard_file);
     for path in files {
-        disk::remove(path).map_err(ExitError::io)?;
+        disk::remove(path)?;
     }
 
     for dir in config.keystores.iter().filter_map(KeystoreConfig::dir) {
         if dir.exists() {
-            disk::sync_dir(dir).map_err(ExitError::io)?;
+            disk::sync_dir(dir)?;
             // This fails if the directory contains other files, which we want to keep.
             fs::remove_dir(dir).ok();
         }
@@ -264,7 +264,7 @@ fn erase_settings(machine: &Machine, config: &Config, erased_files: &[PathBuf]) 
                     && keystore.dir().is_none_or(was_erased)
                     && path.parent() == machine.config_file.parent() =>
             {
-                disk::remove(path).map_err(ExitError::io)?;
+                disk::remove(path)?;
                 report_deleted(&format!("the password or PIN in {}.", path.display()));
             }
             Some(source) => report_kept(&format!("the password or PIN in {source}.")),
@@ -284,7 +284,7 @@ fn erase_settings(machine: &Machine, config: &Config, erased_files: &[PathBuf]) 
     }
 
     if is_generated {
-        return disk::remove(&machine.config_file).map_err(ExitError::io);
+        return Ok(disk::remove(&machine.config_file)?);
     }
     report_kept(&format!(
         "{}, which Quorate did not create.",

@@ -171,7 +171,7 @@ impl Invite {
             LIFETIME
         };
         let invitation = Invitation {
-            code: InvitationCode::random().map_err(ExitError::io)?,
+            code: InvitationCode::random()?,
             ends_at_s: system_clock()().saturating_add(lifetime).as_secs(),
             replaces,
             guests: Vec::new(),

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use node::exit::ExitError;
 use node::input;
 use node::keys::delivery::tokens;
 use raft_store::disk;
@@ -63,7 +62,7 @@ async fn try_login(machine: &Machine, module: &Path) -> Result<()> {
     }
 
     if let Err(error) = reconfigure::add_keystore(machine, keystore).await {
-        disk::remove(&pin_file).map_err(ExitError::io)?;
+        disk::remove(&pin_file)?;
         prompt::remark(&format!(
             "{error}\n\
              Take care: an HSM locks after a few wrong PINs.\n\

@@ -21,7 +21,7 @@ pub(crate) async fn ask_for_directory() -> Result<PathBuf> {
         }
         check_is_durable(&dir)?;
 
-        disk::create_dir(&dir).map_err(ExitError::io)?;
+        disk::create_dir(&dir)?;
         Ok(dir)
     })
     .await

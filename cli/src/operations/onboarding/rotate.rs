@@ -176,7 +176,7 @@ impl Rotate {
     fn unused_path(&self) -> Result<PathBuf> {
         let path = self.wallet.join("secret_keys");
         user::check_links(&path)?;
-        if disk::exists(&path).map_err(ExitError::io)? {
+        if disk::exists(&path)? {
             let message = format!(
                 "{} already exists. To use its keys, omit `--generate`. Otherwise, choose another \
                  directory",
@@ -193,15 +193,15 @@ impl Rotate {
         let password = chosen_password::read(&passwords, Purpose::NewKeys)?;
         let mut entries = Vec::new();
         for NewKey { name, secret, .. } in keys {
-            let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
+            let encrypted = secret.encrypt(password.as_bytes())?;
             entries.push(json!({ "name": name, "value": encrypted.to_string() }));
         }
 
         // The storage may have been mounted while we were asking questions.
         let path = self.unused_path()?;
-        disk::create_dir(&self.wallet).map_err(ExitError::io)?;
+        disk::create_dir(&self.wallet)?;
         let text = format!("{:#}\n", json!(entries));
-        disk::write_atomically(&path, &[text.as_bytes()]).map_err(ExitError::io)?;
+        disk::write_atomically(&path, &[text.as_bytes()])?;
         output::paragraph(&format!(
             "Saved the new keys in {}. Keep that file offline, and don't lose its password.",
             path.display()
@@ -251,7 +251,7 @@ fn warn_if_registered(keys: &[&NewKey], baker: &Baker) {
 fn generate_keys() -> Result<Vec<NewKey>> {
     let mut keys = Vec::new();
     for (name, role) in ROLES {
-        let secret = SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?;
+        let secret = SecretKey::generate(Curve::Bls12_381)?;
         keys.push(NewKey::new(name, role, secret));
     }
     Ok(keys)

@@ -321,7 +321,7 @@ fn import(machine: &Machine, secret: &SecretKey) -> Result<()> {
 pub(super) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<()> {
     // `SecretKey` has no plaintext encoding, so we use the empty password, which the importer
     // always tries.
-    let text = Zeroizing::new(secret.encrypt(b"").map_err(ExitError::io)?.to_string());
+    let text = Zeroizing::new(secret.encrypt(b"")?.to_string());
     Task::ImportKey.run_with_input(&machine.config_file, text.as_bytes())
 }
 
@@ -335,5 +335,6 @@ pub(super) fn secret_keys_path(path: &Path) -> PathBuf {
 }
 
 pub(super) fn read_secret_keys(path: &Path) -> Result<Zeroizing<String>> {
-    input::read_text_file(path, CONFIG_BYTES_MAX).map_err(ExitError::failed)
+    input::read_text_file(path, CONFIG_BYTES_MAX)
+        .map_err(|error| ExitError::failed(error.with_advice()))
 }
