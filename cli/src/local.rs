@@ -12,7 +12,6 @@ pub(crate) mod old_signer;
 pub(crate) mod process;
 pub(crate) mod shell_command;
 pub(crate) mod signer_files;
-pub(crate) mod signer_socket;
 pub(crate) mod stopping;
 pub(crate) mod systemd;
 pub(crate) mod user;

@@ -1,6 +1,5 @@
 //! A [wallet](Wallet), together with its bakers and the octez-client that can change it.
 
-use std::cell::LazyCell;
 use std::path::Path;
 
 use nix::unistd::Uid;
@@ -19,9 +18,9 @@ use crate::local::machine::is_in_path;
 use crate::local::octez::{
     Container, Program, Settings, default_endpoint, is_owned_by_root_or, owner,
 };
+use crate::local::old_signer::OldSigner;
 use crate::local::process::Process;
 use crate::local::shell_command::{ShellCommand, account};
-use crate::local::signer_socket::SignerSocket;
 use crate::local::wallets::{
     AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet, real_path,
 };
@@ -339,25 +338,25 @@ impl<'a> WalletClient<'a> {
             .collect()
     }
 
-    /// Returns the names on a running baker's command line for which it would find no key if it
+    /// Finds the names on a running baker's command line for which it would find no key if it
     /// started now. A stopped baker's command line isn't exact enough to tell.
-    pub(crate) fn unknown_keys_named_by(&self, baker: &Program) -> Vec<String> {
+    pub(crate) async fn probe_unknown_keys(&self, baker: &'a Program) -> Vec<String> {
         let Ok(settings) = &baker.settings else {
             return Vec::new();
         };
 
         // At every start, Octez asks its default remote signer about the keys that the wallet lacks.
-        let has_remote_signer = LazyCell::new(|| {
-            let Some(url) = baker.default_signer_url() else {
-                return false;
-            };
-            !SignerSocket::from_uri(url)
-                .is_some_and(|address| address.is_shared_with(baker) && address.is_down())
-        });
+        let has_remote_signer = match self.keys_in_default_signer(baker).first() {
+            Some((_key, uri)) => match uri.parse::<OldSigner>() {
+                Ok(signer) if signer.is_shared_with(baker) => !signer.is_down().await,
+                Ok(_) | Err(_) => true,
+            },
+            None => false,
+        };
 
         let mut names = settings.named_keys.clone();
         names.retain(|name| match self.find_key(name) {
-            Some(key) => !self.can_sign_with(key) && !*has_remote_signer,
+            Some(key) => !self.can_sign_with(key) && !has_remote_signer,
             // Octez can also read an address from a file.
             None => !self.wallet.lists(name) && !name.starts_with("file:") && !name.contains('/'),
         });

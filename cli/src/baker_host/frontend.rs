@@ -3,12 +3,12 @@
 //! Each of a wallet's aliases can name a remote signer as `http://HOST:PORT/KEY`. The *binds* are
 //! the addresses on which HAProxy listens.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use rules::names::Address;
 use tezos::PublicKeyHash;
 
-use crate::local::network::{is_own, private_addresses};
+use crate::local::network::{is_own, look_up, private_addresses};
 use crate::local::wallets::{Alias, SigningMethod};
 
 /// The default address, which is also octez-signer's.
@@ -111,9 +111,9 @@ impl Frontend {
             return false;
         }
         HOST_NAMES.contains(&address.host())
-            || address
-                .to_socket_addrs()
-                .is_ok_and(|mut targets| targets.any(|target| self.accepts(target)))
+            || look_up(address.to_string())
+                .into_iter()
+                .any(|target| self.accepts(target))
     }
 
     pub(crate) fn accepts(&self, target: SocketAddr) -> bool {

@@ -1,4 +1,4 @@
-//! Asks whatever listens at an address whether it has a key.
+//! The address of another signer, and the probes that ask whether it is there and has a key.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -14,9 +14,11 @@ use reqwest::{StatusCode, Url};
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::local::network;
+use crate::local::octez::Program;
 
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -29,6 +31,8 @@ pub(crate) enum OldSigner {
 
 /// Long enough for a signer that has to query a hardware device.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Large enough for any public key or error message.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -46,7 +50,8 @@ impl FromStr for OldSigner {
             Some((base, key)) if key.parse::<PublicKeyHash>().is_ok() => base,
             Some(_) | None => text,
         };
-        let base = base.trim_end_matches("?pkh").trim_end_matches("/keys");
+        let base = base.split_once("?pkh").map_or(base, |(base, _key)| base);
+        let base = base.trim_end_matches("/keys");
 
         if let Some(path) = base.strip_prefix("unix:") {
             return input::expand_path(path).map(Self::Unix);
@@ -96,10 +101,39 @@ impl OldSigner {
             return false;
         }
 
-        let addresses = other.socket_addrs(|| None).unwrap_or_default();
-        addresses
+        network::look_up_url(other)
             .iter()
             .any(|address| address.ip().is_loopback() || network::is_own(address.ip()))
+    }
+
+    /// Returns whether this address means the same to us as to a baker, which may be in a container.
+    pub(crate) fn is_shared_with(&self, baker: &Program) -> bool {
+        match self {
+            Self::Port(_) => !baker.has_own_network(),
+            Self::Unix(_) => baker.container.is_none(),
+        }
+    }
+
+    /// Finds out whether a baker on this machine would fail to connect to this signer.
+    ///
+    /// An unreachable signer is down, although [`Self::probe`] must assume that it is running.
+    pub(crate) async fn is_down(&self) -> bool {
+        match self {
+            Self::Port(url) => {
+                let url = url.clone();
+                let lookup = spawn_blocking(move || network::look_up_url(&url));
+                for address in lookup.await.unwrap_or_default() {
+                    if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+                        return false;
+                    }
+                }
+                true
+            }
+            // Without root, we may not be allowed to use a socket that works for the baker.
+            Self::Unix(path) => UnixStream::connect(path)
+                .await
+                .is_err_and(|error| error.kind() != ErrorKind::PermissionDenied),
+        }
     }
 
     /// Finds out whether this signer has one of the keys. If that can't be determined, the error
@@ -234,7 +268,45 @@ async fn ask_socket(
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+    use std::os::unix::net::UnixListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_signer_is_down_once_it_stops_listening_on_any_transport() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("socket");
+        let unix = UnixListener::bind(&socket).unwrap();
+        let tcp = TcpListener::bind("127.0.0.3:0").unwrap();
+        let address = tcp.local_addr().unwrap();
+
+        let signers = [
+            format!("http://user:secret@{address}/"),
+            format!("tcp://{address}"),
+            format!("unix:{}?pkh=tz1", socket.display()),
+        ]
+        .map(|uri| uri.parse::<OldSigner>().unwrap());
+        assert_eq!(signers[0].to_string(), address.to_string());
+        for signer in &signers {
+            assert!(!signer.is_down().await, "{signer}");
+        }
+
+        drop((unix, tcp));
+        for signer in &signers {
+            assert!(signer.is_down().await, "{signer}");
+        }
+    }
+
+    #[test]
+    fn a_uri_without_an_address_is_no_signer() {
+        for uri in [
+            "ledger://a-b-c-d/ed25519/0h/0h".to_owned(),
+            format!("remote:{NO_KEY}"),
+        ] {
+            assert!(uri.parse::<OldSigner>().is_err(), "{uri}");
+        }
+    }
 
     #[test]
     fn remote_address_does_not_match_a_local_signer_on_the_same_port() {

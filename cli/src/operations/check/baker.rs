@@ -233,7 +233,7 @@ pub(crate) async fn check(
         if bakers.evidence.is_connected(client) {
             replaced_signer::check_is_replaced(report, inventory, client).await;
         } else {
-            replaced_signer::check_is_running(report, inventory, client);
+            replaced_signer::check_is_running(report, inventory, client).await;
         }
     }
     other_bakers::check_duplicates(report, &instances).await;

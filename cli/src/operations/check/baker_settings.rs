@@ -9,9 +9,9 @@ use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
 use crate::local::http::get;
-use crate::local::network::is_own;
+use crate::local::network::{is_own, look_up_url};
 use crate::local::octez::{Program, Settings};
-use crate::local::signer_socket::SignerSocket;
+use crate::local::old_signer::OldSigner;
 use crate::local::wallets::SigningMethod;
 
 pub(super) async fn check(report: &mut Report, client: &WalletClient<'_>, frontend: &Frontend) {
@@ -45,7 +45,10 @@ pub(super) async fn check(report: &mut Report, client: &WalletClient<'_>, fronte
 /// Admits that we can't probe the signer that a baker in a container needs in order to start.
 fn note_unprobed_signer(report: &mut Report, client: &WalletClient<'_>, baker: &Program) {
     for (key, url) in client.keys_in_default_signer(baker) {
-        if !SignerSocket::from_uri(url).is_some_and(|signer| signer.is_shared_with(baker)) {
+        if !url
+            .parse::<OldSigner>()
+            .is_ok_and(|signer| signer.is_shared_with(baker))
+        {
             report.note(format!(
                 "Not checked: whether {} can restart, which needs its default remote signer for \
                  {key}.",
@@ -65,7 +68,7 @@ fn remote_signer_elsewhere(
     let url = Url::parse(&signer.url).ok()?;
     let host = url.host_str()?;
 
-    let addresses = url.socket_addrs(|| Some(0)).unwrap_or_default();
+    let addresses = look_up_url(&url);
     let is_local = addresses.iter().any(|address| is_own(address.ip()));
     if is_local || frontend.is_at(signer.url.trim_end_matches('/')) {
         return None;
@@ -87,7 +90,7 @@ async fn names_unknown_keys(
     baker: &Program,
     frontend: &Frontend,
 ) -> Option<Finding> {
-    let mut names = client.unknown_keys_named_by(baker);
+    let mut names = client.probe_unknown_keys(baker).await;
     // The load balancer may have taken over the old signer's port, but not all of its keys.
     for (key, url) in client.keys_in_default_signer(baker) {
         if frontend.is_at(url.trim_end_matches('/'))

@@ -14,14 +14,13 @@ use crate::baker_host::client::WalletClient;
 use crate::baker_host::inventory::HostInventory;
 use crate::local::http::get;
 use crate::local::octez::Program;
-use crate::local::old_signer::{active_signers, stored_keys};
-use crate::local::signer_socket::{SignerSocket, printable_key_uri};
+use crate::local::old_signer::{OldSigner, active_signers, stored_keys};
 use crate::local::wallets::SigningMethod;
 
 const CONDITION: &str = "you need it for voting, staking, payouts or another baker";
 
 /// Reports a signer that was turned off too early.
-pub(super) fn check_is_running(
+pub(super) async fn check_is_running(
     report: &mut Report,
     inventory: &HostInventory,
     client: &WalletClient<'_>,
@@ -34,7 +33,7 @@ pub(super) fn check_is_running(
     }
 
     for (key, uri) in keys_in_other_signers(inventory, client) {
-        let Some(address) = SignerSocket::from_uri(uri) else {
+        let Ok(address) = uri.parse::<OldSigner>() else {
             continue;
         };
 
@@ -45,7 +44,7 @@ pub(super) fn check_is_running(
         let bakes_here = client
             .running_bakers()
             .any(|baker| address.is_shared_with(baker));
-        if !is_active || !bakes_here || !address.is_down() {
+        if !is_active || !bakes_here || !address.is_down().await {
             continue;
         }
 
@@ -74,9 +73,10 @@ pub(super) async fn check_is_replaced(
     }
 
     // A baker that couldn't restart has a finding of its own, and its signer is already gone.
-    let can_restart = client
-        .running_bakers()
-        .all(|baker| client.unknown_keys_named_by(baker).is_empty());
+    let mut can_restart = true;
+    for baker in client.running_bakers() {
+        can_restart &= client.probe_unknown_keys(baker).await.is_empty();
+    }
 
     for (key, uri) in keys_in_other_signers(inventory, client) {
         // The baker needs the signer at startup only for a key that its wallet lacks.
@@ -169,6 +169,18 @@ fn needs_cached_key(client: &WalletClient<'_>, key: PublicKeyHash, signer: &str)
         .with_command(advice, import.text())
 }
 
+/// Returns the URI under which a wallet reaches `key` in a default remote signer, unless the
+/// signer's own URI may contain credentials.
+fn printable_key_uri(signer: &str, key: PublicKeyHash) -> Option<String> {
+    if signer.starts_with("unix:") {
+        return Some(format!("{signer}?pkh={key}"));
+    }
+    if signer.contains(['@', '?']) {
+        return None;
+    }
+    Some(format!("{}/{key}", signer.trim_end_matches('/')))
+}
+
 fn retirement_steps() -> String {
     manual::section("install", "Retire the old signer")
 }
@@ -203,4 +215,25 @@ fn keys_in_other_signers<'a>(
 
     keys.retain(|key, _| !connections().any(|connection| connection.record.keys.contains(key)));
     keys
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_keys_uri_has_the_form_that_octez_expects_and_no_password() {
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+        for (signer, before_key) in [
+            ("http://127.0.0.1:20090/", "http://127.0.0.1:20090/"),
+            ("tcp://signer:7732", "tcp://signer:7732/"),
+            ("unix:/run/signer", "unix:/run/signer?pkh="),
+        ] {
+            let uri = printable_key_uri(signer, key.parse().unwrap());
+            assert_eq!(uri, Some(format!("{before_key}{key}")));
+        }
+
+        let with_password = "https://user:password@signer";
+        assert_eq!(printable_key_uri(with_password, key.parse().unwrap()), None);
+    }
 }

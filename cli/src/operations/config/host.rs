@@ -11,7 +11,7 @@ use status::phrasing::join_with_and;
 
 use crate::Result;
 use crate::local::network::{
-    is_own, is_private, is_temporary, lasting_address_towards, private_addresses,
+    is_own, is_private, is_temporary, lasting_address_towards, look_up_url, private_addresses,
 };
 use crate::ui::prompt;
 
@@ -45,7 +45,7 @@ impl HostOptions {
         }
 
         let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
-        let mut destinations = url.socket_addrs(|| None).ok()?;
+        let mut destinations = look_up_url(&url);
         destinations.retain(|destination| is_private(destination.ip()));
         lasting_address_towards(destinations).filter(|address| candidates.contains(address))
     }

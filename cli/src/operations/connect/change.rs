@@ -9,7 +9,9 @@ use status::phrasing::capitalize;
 use tezos::PublicKeyHash;
 
 use super::target::Target;
+use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
+use crate::local::octez::Program;
 use crate::local::old_signer::DetectedSigner;
 use crate::local::shell_command::ShellCommand;
 use crate::local::stopping::{can_restart, stop_command};
@@ -29,6 +31,8 @@ pub(super) struct Change<'a> {
     pub(super) imports: Vec<AliasImport>,
     create_authorized_key: Option<ShellCommand>,
     pub(super) restarts_bakers: bool,
+    /// A running baker that couldn't start again after the imports, and the key that it would lack.
+    lacking_baker: Option<(&'a Program, String)>,
 }
 
 /// A wallet entry to create or overwrite.
@@ -73,6 +77,7 @@ impl<'a> Change<'a> {
             url,
             replaced,
             restarts_bakers: !imports.is_empty(),
+            lacking_baker: find_lacking_baker(client, &imports).await,
             imports,
             create_authorized_key,
         }
@@ -184,24 +189,13 @@ impl<'a> Change<'a> {
             return Some(format!("{}.", capitalize(reason)));
         }
 
-        for baker in client.running_bakers() {
-            let is_imported = |name: &String| {
-                self.imports
-                    .iter()
-                    .any(|import| *name == import.name || *name == import.key.to_string())
-            };
-            if let Some(name) = client
-                .unknown_keys_named_by(baker)
-                .iter()
-                .find(|name| !is_imported(name))
-            {
-                return Some(format!(
-                    "The baker in {} would not start again, because its wallet lacks {name:?}. \
-                     Check the signer of that key. If the key is retired and its signer is gone \
-                     for good, remove it from the baker's command line.",
-                    baker.name()
-                ));
-            }
+        if let Some((baker, name)) = &self.lacking_baker {
+            return Some(format!(
+                "The baker in {} would not start again, because its wallet lacks {name:?}. Check \
+                 the signer of that key. If the key is retired and its signer is gone for good, \
+                 remove it from the baker's command line.",
+                baker.name()
+            ));
         }
 
         client
@@ -230,6 +224,25 @@ impl<'a> Change<'a> {
         };
         Some(format!("The wallet was backed up to {copy}. {content}"))
     }
+}
+
+async fn find_lacking_baker<'a>(
+    client: &WalletClient<'a>,
+    imports: &[AliasImport],
+) -> Option<(&'a Program, String)> {
+    let is_imported = |name: &String| {
+        imports
+            .iter()
+            .any(|import| *name == import.name || *name == import.key.to_string())
+    };
+
+    for baker in client.running_bakers() {
+        let unknown = client.probe_unknown_keys(baker).await;
+        if let Some(name) = unknown.into_iter().find(|name| !is_imported(name)) {
+            return Some((baker, name));
+        }
+    }
+    None
 }
 
 /// Returns the URL at which the wallet's baker can reach the load balancer, if there is one.
