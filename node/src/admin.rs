@@ -38,6 +38,7 @@ use crate::config::Config;
 use crate::facts::Observer;
 use crate::keys::Keyring;
 use crate::keys::delivery::Inbox;
+use crate::metrics::Metrics;
 use crate::records::RecordExchange;
 
 /// The state shared by the socket's handlers and their background tasks.
@@ -45,6 +46,7 @@ pub(crate) struct Admin {
     cluster: Cluster,
     keyring: Arc<Keyring>,
     config: Config,
+    metrics: Arc<Metrics>,
     observer: Arc<Observer>,
     records: Arc<RecordExchange>,
     invitation: Mutex<invitations::InvitationState>,
@@ -53,20 +55,27 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// Loads any stored invitation, and registers with the cluster to receive keys from peers.
-    pub(crate) fn new(observer: Arc<Observer>, records: Arc<RecordExchange>) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &Config,
+        cluster: Cluster,
+        keyring: Arc<Keyring>,
+        metrics: Arc<Metrics>,
+        observer: Arc<Observer>,
+        records: Arc<RecordExchange>,
+    ) -> Arc<Self> {
+        let invitation = invitations::InvitationState::load(cluster.data_dir());
         let admin = Arc::new(Self {
-            cluster: observer.cluster.clone(),
-            keyring: Arc::clone(&observer.keyring),
-            config: observer.config.clone(),
-            invitation: Mutex::new(invitations::InvitationState::load(
-                observer.cluster.data_dir(),
-            )),
+            cluster,
+            keyring,
+            config: config.clone(),
+            metrics,
+            invitation: Mutex::new(invitation),
             inbox: tokio::sync::Mutex::default(),
             observer,
             records,
         });
 
-        admin.observer.diagnostics.lock().invitation = admin.invitation();
+        admin.observer.record_invitation(admin.invitation());
 
         let receiver: Weak<Self> = Arc::downgrade(&admin);
         admin.cluster.set_key_receiver(receiver);

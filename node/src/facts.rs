@@ -27,7 +27,7 @@ use rules::member::Member;
 use rules::names::{Address, Version};
 use rules::state::NodeStatus;
 use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status, Topic};
-use tezos::PublicKeyHash;
+use tezos::{PublicKeyHash, SplitNumber};
 
 pub(crate) use self::clocks::leader_clock;
 pub use self::host_report::HostReport;
@@ -49,15 +49,15 @@ use crate::records::Records;
 /// Gathers facts from the node's components, and exchanges diagnostics with its peers.
 #[derive(Debug)]
 pub(crate) struct Observer {
-    pub(crate) config: Config,
-    pub(crate) cluster: Cluster,
-    pub(crate) keyring: Arc<Keyring>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) faults: Faults,
-    pub(crate) chain_monitor: ChainMonitor,
-    pub(crate) diagnostics: Mutex<diagnostics::DiagnosticsState>,
+    config: Config,
+    cluster: Cluster,
+    keyring: Arc<Keyring>,
+    metrics: Arc<Metrics>,
+    faults: Faults,
+    chain_monitor: ChainMonitor,
+    diagnostics: Mutex<diagnostics::DiagnosticsState>,
     /// The value of [`Facts::lasting`], which comes from earlier statuses.
-    pub(crate) lasting: Mutex<BTreeSet<Topic>>,
+    lasting: Mutex<BTreeSet<Topic>>,
     records: Records,
     remembered: Mutex<RememberedNodes>,
     file_check_lock: Arc<tokio::sync::Mutex<()>>,
@@ -69,6 +69,8 @@ impl Observer {
         cluster: Cluster,
         keyring: Arc<Keyring>,
         metrics: Arc<Metrics>,
+        faults: Faults,
+        chain_monitor: ChainMonitor,
         records: Records,
     ) -> Arc<Self> {
         let diagnostics =
@@ -79,8 +81,8 @@ impl Observer {
             cluster,
             keyring,
             metrics,
-            faults: Faults::default(),
-            chain_monitor: ChainMonitor::new(records.clone()),
+            faults,
+            chain_monitor,
             records,
             remembered: Mutex::new(RememberedNodes::load(&config.data_dir)),
             lasting: Mutex::default(),
@@ -89,14 +91,17 @@ impl Observer {
         })
     }
 
-    /// Exchanges diagnostics through status messages, until aborted.
-    pub(crate) async fn exchange_diagnostics(self: Arc<Self>) {
+    /// Exchanges diagnostics through status messages, until aborted. In each round, `on_splits` gets
+    /// the newest splits of threshold keys that the peers report.
+    pub(crate) async fn exchange_diagnostics(
+        self: Arc<Self>,
+        on_splits: impl Fn(&[(PublicKeyHash, SplitNumber)]),
+    ) {
         let failure_log = LogLimiter::per_minute(1);
         let mut saved_nodes = self.remembered.lock().clone();
         loop {
             let view = self.cluster.view().borrow().clone();
-            // Peers' diagnostics say how each threshold key is split. Store the newest splits.
-            self.sync_threshold_keys(&view);
+            on_splits(&self.reported_splits(&view));
             self.publish_diagnostics(&view);
             self.remember_nodes(&view, NodeNames::new());
             self.publish_monitor_state(&view);
@@ -111,6 +116,11 @@ impl Observer {
                 .next(self.config.times.hello_interval)
                 .await;
         }
+    }
+
+    /// Records the value of [`Facts::lasting`] for later statuses.
+    pub(crate) fn record_lasting_topics(&self, topics: BTreeSet<Topic>) {
+        *self.lasting.lock() = topics;
     }
 
     pub(crate) fn status(&self) -> Status {

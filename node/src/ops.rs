@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 use status::Overview;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 pub(crate) use self::problems::ProblemMetric;
 
@@ -126,7 +125,7 @@ impl Ops {
             Route::Live => health_response(self.monitor.is_alive(), &health, &[]),
             Route::Ready => {
                 if let Some((observer, client)) = observer.zip(caller) {
-                    observer.diagnostics.lock().record_health_check(client);
+                    observer.record_health_check(client);
                 }
                 health_response(health.is_ready(), &health, &health.failed)
             }
@@ -144,7 +143,7 @@ impl Ops {
             .headers()
             .contains_key("x-prometheus-scrape-timeout-seconds");
         if is_prometheus && let Some(observer) = &self.observer {
-            observer.diagnostics.lock().scraped_at = Some(Instant::now());
+            observer.record_scrape();
         }
 
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -192,7 +191,7 @@ fn membership(
     if let Some(caller) = caller
         && let Some(Ok(name)) = parameter(query, "host").map(str::parse)
     {
-        observer.diagnostics.lock().record_host_name(caller, name);
+        observer.record_host_name(caller, name);
     }
 
     let digits = parameter(query, "nonce").unwrap_or_default();

@@ -19,6 +19,7 @@
 
 pub mod audit;
 mod capabilities;
+mod components;
 mod crashes;
 mod drain;
 mod late_keys;
@@ -30,47 +31,37 @@ mod retry;
 mod signing;
 mod systemd;
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prometheus_client::metrics::gauge::Gauge;
 use raft_store::audit::AuditSink;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::system_clock;
-use rules::health::Power;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
 use tokio::sync::{oneshot, watch};
-use tokio_rustls::TlsAcceptor;
 
 use crate::admin::{self, Admin};
-use crate::chain_monitor::OctezMempool;
 use crate::cluster::{Cluster, Setup};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
-use crate::facts::Observer;
 use crate::http::tls::Certificate;
-use crate::keys::Keyring;
-use crate::metrics::Metrics;
 use crate::ops::health::{HealthFacts, Monitor};
-use crate::ops::{Ops, ProblemMetric, heartbeat_url, problem_watch, serve_ops};
+use crate::ops::{Ops, serve_ops};
 use crate::peers::join_protocol::SharedOperatorService;
 use crate::peers::tls_transport::TlsTransport;
-use crate::records::{RecordExchange, Records};
+use crate::records::RecordExchange;
 use crate::run::audit::{AuditFile, reopen_audit};
-use crate::run::power::PowerGauges;
-use crate::sign::chain_head::ChainHead;
-use crate::tasks::Tasks;
 pub use capabilities::watch_capabilities;
+use components::Components;
 use crashes::reported_tasks;
 pub use drain::Drain;
 use late_keys::LateKeys;
 use listeners::Listeners;
 pub use process::{Signals, die_with_parent, harden};
-use process::{catch_hangup, raise_open_file_limit};
+use process::{catch_hangup, raise_open_file_limit, signal_error};
 use retry::retry;
 pub use signing::Signing;
 
@@ -96,7 +87,7 @@ fn start(file: &Path) -> Result<(), ExitError> {
         .worker_threads(1)
         .enable_all()
         .build()
-        .map_err(|error| io_error("cannot start threads", &error))?;
+        .map_err(|error| ExitError::io(format!("cannot start threads: {error}")))?;
 
     let resources = Resources::acquire(&config, &runtime)?;
     let result = runtime.block_on(run(config, resources));
@@ -183,9 +174,19 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     let socket = config.admin_socket();
 
     let exchange = RecordExchange::open(&config.data_dir, cluster.clone());
-    let observer = create_observer(&config, &cluster, &keyring, exchange.records(), audit);
-    let metrics = Arc::clone(&observer.metrics);
-    let faults = &observer.faults;
+    let components = Components::new(
+        &config,
+        &cluster,
+        &keyring,
+        exchange.records(),
+        audit.as_deref(),
+    );
+    let Components {
+        metrics,
+        faults,
+        observer,
+        ..
+    } = &components;
 
     let tasks = reported_tasks(cluster.clone(), faults.clone());
     keyring.start(&config.data_dir, config.times.sign_timeout, &tasks);
@@ -196,17 +197,24 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         cluster.ticker(),
         tasks.new_group(),
     );
-    let admin = Admin::new(Arc::clone(&observer), Arc::clone(&exchange));
+    let admin = Admin::new(
+        &config,
+        cluster.clone(),
+        Arc::clone(&keyring),
+        Arc::clone(metrics),
+        Arc::clone(observer),
+        Arc::clone(&exchange),
+    );
     // From here on, the peer port passes join and drill requests to `admin`.
     operator_service.set(Arc::<Admin>::downgrade(&admin)).ok();
     let ops = Ops::new(
         monitor.clone(),
-        Arc::clone(&metrics),
-        Some(Arc::clone(&observer)),
+        Arc::clone(metrics),
+        Some(Arc::clone(observer)),
     );
     log_started(&config, &cluster);
 
-    watch_capabilities_and_power(&observer, &drain, &tasks);
+    components.watch_capabilities_and_power(&drain, &tasks);
     tasks.spawn(
         "status server",
         serve_ops(listeners.ops, ops, drain.finished()),
@@ -221,21 +229,22 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     );
 
     let tls = certificate
-        .map(|certificate| start_https(certificate, &observer, &tasks))
+        .map(|certificate| components.start_https(certificate, &tasks))
         .transpose()?;
 
-    tasks.spawn("diagnostics", Arc::clone(&observer).exchange_diagnostics());
+    components.exchange_diagnostics(&tasks);
     tasks.spawn(
         "shared records",
         Arc::clone(&exchange).run(config.times.hello_interval),
     );
-    tasks.spawn("file check", Arc::clone(&observer).check_files_daily());
+    tasks.spawn("file check", Arc::clone(observer).check_files_daily());
     tasks.spawn(
         "invitation",
         admin::complete_invitations(Arc::clone(&admin)),
     );
     tasks.spawn("backup", admin::back_up_changes(Arc::clone(&admin)));
-    let head = watch_chain(&observer, &tasks);
+    let head = components.watch_chain(&tasks);
+    components.watch_problems(&tasks);
 
     tasks.spawn(
         "admin socket",
@@ -247,7 +256,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         keyring,
         api: config.signer,
         times: config.times,
-        metrics,
+        metrics: Arc::clone(metrics),
         head,
         records: exchange.records(),
     };
@@ -274,36 +283,6 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
     }
 }
 
-/// Creates the metrics, and the `Observer` that collects the facts for all status output.
-fn create_observer(
-    config: &Config,
-    cluster: &Cluster,
-    keyring: &Arc<Keyring>,
-    records: Records,
-    audit: Option<Arc<AuditFile>>,
-) -> Arc<Observer> {
-    let metrics = Arc::new(Metrics::default());
-    if let Some(audit) = audit {
-        let help = "Audit events that could not be written";
-        metrics.register_one("audit_lines_lost", help, audit.lost_lines());
-    }
-
-    let observer = Observer::new(
-        config,
-        cluster.clone(),
-        Arc::clone(keyring),
-        Arc::clone(&metrics),
-        records,
-    );
-    metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
-
-    let log_level_error = config.log.level.clone().err();
-    observer
-        .faults
-        .set_setting_error("log.level", log_level_error);
-    observer
-}
-
 fn log_started(config: &Config, cluster: &Cluster) {
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -314,51 +293,6 @@ fn log_started(config: &Config, cluster: &Cluster) {
         in_cluster = cluster.replica().is_some(),
         "started"
     );
-}
-
-/// Starts the tasks that tell the cluster how well suited this node is to lead.
-fn watch_capabilities_and_power(observer: &Observer, drain: &Drain, tasks: &Tasks) {
-    let power = watch::Sender::new(Power::Unknown);
-    tasks.spawn(
-        "capabilities",
-        watch_capabilities(
-            observer.cluster.clone(),
-            Arc::clone(&observer.keyring),
-            drain.started(),
-            power.subscribe(),
-            observer.config.times.heartbeat,
-        ),
-    );
-
-    if let Some(source) = observer.config.power.clone() {
-        let gauges = PowerGauges::new(&observer.metrics);
-        tasks.spawn(
-            "power supply",
-            power::watch(source, power, gauges, observer.faults.clone()),
-        );
-    }
-}
-
-/// Returns the TLS acceptor for the signer API, and starts watching for a renewed certificate.
-fn start_https(
-    certificate: Arc<Certificate>,
-    observer: &Observer,
-    tasks: &Tasks,
-) -> Result<TlsAcceptor, ExitError> {
-    let acceptor = certificate.acceptor()?;
-
-    let gauge = Gauge::default();
-    let help = "Seconds until the HTTPS certificate expires";
-    observer
-        .metrics
-        .register_one("https_certificate_seconds_left", help, &gauge);
-
-    let hangup = catch_hangup().map_err(signal_error)?;
-    tasks.spawn(
-        "certificate",
-        certificate.watch(hangup, observer.faults.clone(), gauge),
-    );
-    Ok(acceptor)
 }
 
 async fn serve_admin(listener: UnixListener, admin: Arc<Admin>, stop: watch::Receiver<bool>) {
@@ -420,79 +354,6 @@ async fn wait_and_drain(
     }
 }
 
-/// Starts the chain monitor, the log of problems and the monitoring pings. Returns the chain head
-/// that they track.
-fn watch_chain(observer: &Arc<Observer>, tasks: &Tasks) -> ChainHead {
-    let config = &observer.config;
-    let cluster = &observer.cluster;
-    let chain_monitor = &observer.chain_monitor;
-    let head = ChainHead::default();
-
-    tasks.spawn(
-        "safety stop",
-        chain_monitor
-            .clone()
-            .complete_stops(cluster.clone(), config.times.clone()),
-    );
-
-    chain_monitor.register(&observer.metrics, cluster.clone());
-    tasks.spawn(
-        "missed level",
-        chain_monitor.clone().maintain_tallies(
-            cluster.clone(),
-            config.clone(),
-            head.clone(),
-            Arc::clone(&observer.metrics),
-        ),
-    );
-    tasks.spawn(
-        "competing cluster",
-        chain_monitor
-            .clone()
-            .watch_announcements(cluster.clone(), config.times.clone()),
-    );
-
-    if let Some(node) = &config.octez_node {
-        let metrics = Arc::clone(&observer.metrics);
-        let faults = observer.faults.clone();
-        let times = config.times.clone();
-        tasks.spawn(
-            "chain head",
-            head.clone()
-                .watch(node.clone(), times.clone(), metrics, faults),
-        );
-        tasks.spawn(
-            "look-back",
-            chain_monitor
-                .clone()
-                .look_back(cluster.clone(), node.clone(), times.clone()),
-        );
-        let mempool = OctezMempool {
-            node: node.clone(),
-            cached_head: head.clone(),
-        };
-        tasks.spawn(
-            "mempool",
-            chain_monitor
-                .clone()
-                .watch_mempool(cluster.clone(), mempool, times),
-        );
-    }
-
-    let (verdicts, pause_reasons) = watch::channel(None);
-    tasks.spawn(
-        "alerting",
-        problem_watch::run(Arc::clone(observer), verdicts),
-    );
-    if let Some(url) = config.heartbeat_url.clone() {
-        tasks.spawn(
-            "monitoring ping",
-            heartbeat_url::send(url, Arc::clone(observer), pause_reasons),
-        );
-    }
-    head
-}
-
 /// Starts Raft and the peer transport. Also returns the slot for the handler of join requests,
 /// which can only be created once the cluster is running.
 async fn join(
@@ -517,12 +378,4 @@ async fn join(
         address: config.peers_address.clone(),
     };
     Ok((Cluster::start(setup).await?, operator_service))
-}
-
-fn signal_error(error: io::Error) -> ExitError {
-    io_error("cannot install signal handlers", &error)
-}
-
-fn io_error(text: &str, error: &io::Error) -> ExitError {
-    ExitError::io(format!("{text}: {error}"))
 }

@@ -156,7 +156,7 @@ impl Admin {
             &(dir.fingerprint(), new.as_ref().map(Checksummed)),
         )
         .map_err(|error| error.to_string())?;
-        self.observer.diagnostics.lock().invitation.clone_from(&new);
+        self.observer.record_invitation(new.clone());
         state.invitation = new;
         Ok(())
     }
@@ -375,7 +375,7 @@ fn default_names(last_id: Option<NodeId>) -> impl Iterator<Item = NodeName> {
 
 impl OperatorService for Admin {
     fn subscribe_to_outcomes(&self) -> Option<Receiver<RequestOutcome>> {
-        let outcomes = &self.observer.metrics.outcomes;
+        let outcomes = &self.metrics.outcomes;
         let receiver = outcomes.subscribe();
         // Only one drill can observe this node at a time.
         if outcomes.receiver_count() != 1 {

@@ -38,13 +38,13 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The diagnostic state that no other component owns.
 #[derive(Debug)]
-pub(crate) struct DiagnosticsState {
+pub(super) struct DiagnosticsState {
     /// The clients that poll `/readyz`, which are normally load balancers.
     checks: BTreeMap<IpAddr, HealthChecks>,
     /// When Prometheus last scraped the metrics.
-    pub(crate) scraped_at: Option<Instant>,
+    scraped_at: Option<Instant>,
     /// A copy of the admin socket's invitation.
-    pub(crate) invitation: Option<Invitation>,
+    invitation: Option<Invitation>,
     drill: DrillHistory,
 }
 
@@ -71,27 +71,6 @@ impl DiagnosticsState {
         }
     }
 
-    pub(crate) fn record_health_check(&mut self, client: IpAddr) {
-        if let Some(checks) = self.checks.get_mut(&client) {
-            checks.count = checks.count.saturating_add(1);
-            checks.last_at = Instant::now();
-        } else if self.checks.len() < CLIENTS_MAX {
-            let checks = HealthChecks {
-                count: 1,
-                last_at: Instant::now(),
-                host_name: None,
-            };
-            self.checks.insert(client, checks);
-        }
-    }
-
-    /// Names a client for as long as it sends health checks, which also bounds the number of names.
-    pub(crate) fn record_host_name(&mut self, client: IpAddr, name: NodeName) {
-        if let Some(checks) = self.checks.get_mut(&client) {
-            checks.host_name = Some(name);
-        }
-    }
-
     fn forget_idle_clients(&mut self) {
         self.checks
             .retain(|_, checks| checks.last_at.elapsed() < CLIENT_EXPIRY);
@@ -113,6 +92,38 @@ impl DiagnosticsState {
 }
 
 impl Observer {
+    pub(crate) fn record_health_check(&self, client: IpAddr) {
+        let mut state = self.diagnostics.lock();
+        if let Some(checks) = state.checks.get_mut(&client) {
+            checks.count = checks.count.saturating_add(1);
+            checks.last_at = Instant::now();
+        } else if state.checks.len() < CLIENTS_MAX {
+            let checks = HealthChecks {
+                count: 1,
+                last_at: Instant::now(),
+                host_name: None,
+            };
+            state.checks.insert(client, checks);
+        }
+    }
+
+    /// Names a client for as long as it sends health checks, which also bounds the number of names.
+    pub(crate) fn record_host_name(&self, client: IpAddr, name: NodeName) {
+        let mut state = self.diagnostics.lock();
+        if let Some(checks) = state.checks.get_mut(&client) {
+            checks.host_name = Some(name);
+        }
+    }
+
+    /// Records that Prometheus has scraped the metrics.
+    pub(crate) fn record_scrape(&self) {
+        self.diagnostics.lock().scraped_at = Some(Instant::now());
+    }
+
+    pub(crate) fn record_invitation(&self, invitation: Option<Invitation>) {
+        self.diagnostics.lock().invitation = invitation;
+    }
+
     /// Records the result of a drill that has just finished.
     pub(crate) fn record_drill(&self, failed: bool) -> std::io::Result<()> {
         let passed_at_s = if failed {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use status::{NodeDiagnostics, OldNode};
-use tezos::{Curve, PublicKey, PublicKeyHash};
+use tezos::{Curve, PublicKey, PublicKeyHash, SplitNumber};
 
 use super::Observer;
 use crate::cluster::View;
@@ -41,16 +41,12 @@ impl Observer {
             .collect()
     }
 
-    /// Stores the newest [splits](tezos::Sharing) that the other members know.
-    pub(super) fn sync_threshold_keys(&self, view: &View) {
-        let splits: Vec<_> = self
-            .peer_diagnostics(view)
+    /// Returns the newest [splits](tezos::Sharing) that the other members know.
+    pub(super) fn reported_splits(&self, view: &View) -> Vec<(PublicKeyHash, SplitNumber)> {
+        self.peer_diagnostics(view)
             .flat_map(|diagnostics| diagnostics.threshold_keys)
             .filter_map(|(key, split)| Some((key, split?)))
-            .collect();
-        if let Some(replica) = self.cluster.replica() {
-            self.keyring.sync_trust_state(replica, &splits);
-        }
+            .collect()
     }
 
     /// Returns the keys whose share trusts a client that the key's policy doesn't authorize.

@@ -3,15 +3,15 @@
 //! The receiving service alerts the operator when the pings stop, which works even if the whole
 //! cluster is down.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cluster::Cluster;
 use crate::config::HeartbeatUrl;
-use crate::facts::Observer;
 use crate::http_client::{self, describe};
+use crate::metrics::Faults;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -19,17 +19,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// from [`problem_watch`](super::problem_watch), so the pings stop if that task does.
 pub(crate) async fn send(
     url: HeartbeatUrl,
-    observer: Arc<Observer>,
+    interval: Duration,
+    cluster: Cluster,
+    faults: Faults,
     mut pause_reasons: watch::Receiver<Option<String>>,
 ) {
-    let times = &observer.config.times;
     let mut sent_at: Option<Instant> = None;
     let mut is_paused = false;
 
     while pause_reasons.changed().await.is_ok() {
         let pause_reason = pause_reasons.borrow_and_update().clone();
-        if !observer.cluster.view().borrow().is_leader {
-            observer.faults.set_setting_error("heartbeat_url", None);
+        if !cluster.view().borrow().is_leader {
+            faults.set_setting_error("heartbeat_url", None);
             continue;
         }
 
@@ -40,10 +41,10 @@ pub(crate) async fn send(
         }
         is_paused = pause_reason.is_some();
 
-        if !is_paused && sent_at.is_none_or(|at| at.elapsed() >= times.minute()) {
+        if !is_paused && sent_at.is_none_or(|at| at.elapsed() >= interval) {
             sent_at = Some(Instant::now());
             let error = request(&url).await.err();
-            observer.faults.set_setting_error("heartbeat_url", error);
+            faults.set_setting_error("heartbeat_url", error);
         }
     }
 }

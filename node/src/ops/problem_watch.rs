@@ -11,7 +11,9 @@ use status::{AlertState, ProblemChange, ProblemLog, Severity};
 use tokio::sync::watch;
 use tracing::field::display;
 
+use crate::cluster::Cluster;
 use crate::facts::{Observer, milliseconds};
+use crate::metrics::Metrics;
 
 const TARGET: &str = "quorate::problem";
 
@@ -20,22 +22,28 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Examines the status at every interval, and publishes why the monitoring pings must pause, if
 /// they must. Runs until aborted.
-pub(crate) async fn run(observer: Arc<Observer>, pause_reason: watch::Sender<Option<String>>) {
+pub(crate) async fn run(
+    observer: Arc<Observer>,
+    cluster: Cluster,
+    metrics: Arc<Metrics>,
+    interval: Duration,
+    pause_reason: watch::Sender<Option<String>>,
+) {
     let mut alerts = AlertState::default();
     let mut log = ProblemLog::default();
-    let interval = observer.config.times.witness_interval.max(INTERVAL_MIN);
+    let interval = interval.max(INTERVAL_MIN);
 
     loop {
-        observer.cluster.ticker().next(interval).await;
+        cluster.ticker().next(interval).await;
 
         // With many keys, this takes long enough to delay a heartbeat.
         let status = run_blocking(|| observer.status());
-        let now_ms = milliseconds(observer.metrics.uptime());
+        let now_ms = milliseconds(metrics.uptime());
         for change in log.update(&status, now_ms) {
             write(&change);
         }
 
-        *observer.lasting.lock() = alerts.lasting_topics(&status, now_ms);
+        observer.record_lasting_topics(alerts.lasting_topics(&status, now_ms));
         pause_reason.send_replace(alerts.pause_reason(&status, now_ms));
     }
 }

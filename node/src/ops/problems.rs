@@ -10,7 +10,7 @@ use status::{Code, Status, severity_labels};
 use super::health::family;
 use crate::facts::Observer;
 
-/// Holds a weak reference to avoid a cycle, since the observer owns the metrics registry.
+/// Holds a weak reference to avoid a cycle, since the observer holds the metrics registry.
 #[derive(Debug)]
 pub(crate) struct ProblemMetric(pub(crate) Weak<Observer>);
 

@@ -122,3 +122,7 @@ impl Signals {
 pub(super) fn catch_hangup() -> io::Result<Signal> {
     signal(SignalKind::hangup())
 }
+
+pub(super) fn signal_error(error: io::Error) -> ExitError {
+    ExitError::io(format!("cannot install signal handlers: {error}"))
+}
