@@ -51,7 +51,7 @@ pub mod token;
 mod tests;
 
 pub use error::SignError;
-pub use keyring::{KeyStatus, Keyring, PastFailures, no_authorized_key_message};
+pub use keyring::{KeyStatus, Keyring, PastFailures, ShareRing, no_authorized_key_message};
 pub use keystore::{Keystore, KeystoreProblems, Signer};
 pub use scan::{scan_full_key_files, secret_files};
 pub use timing::KeystoreTiming;

@@ -130,7 +130,7 @@ impl SignPath {
 
     /// Returns whether this node knows `key` to be a threshold key.
     pub(crate) fn is_threshold_key(&self, key: &PublicKeyHash) -> bool {
-        self.keyring.is_threshold_key(key)
+        self.keyring.share_ring().is_threshold_key(key)
     }
 
     /// Handles a request that has no client address.

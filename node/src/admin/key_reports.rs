@@ -49,11 +49,12 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
             public_key_hash: hash,
             public_key,
             loaded: loaded.contains_key(&hash),
-            shared: admin.keyring.held_shares(&hash),
+            shared: admin.keyring.share_ring().held_shares(&hash),
             bakers: admin
                 .keyring
+                .share_ring()
                 .held_shares(&hash)
-                .map(|_| admin.keyring.share_authorized_keys(&hash)),
+                .map(|_| admin.keyring.share_ring().share_authorized_keys(&hash)),
             enrolled: enrolled.map(KeyPolicyReport::from_key),
         });
     }

@@ -256,7 +256,7 @@ impl Admin {
             key.enrolled
                 .add_remembered_signatures(key.public_key_hash, &self.cluster);
         }
-        Some(export.with_threshold_records(&self.keyring.trust_state()))
+        Some(export.with_threshold_records(&self.keyring.share_ring().trust_state()))
     }
 }
 

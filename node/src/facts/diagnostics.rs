@@ -215,6 +215,7 @@ impl Observer {
         // The newest split that this node knows for each threshold key.
         let threshold_keys = self
             .keyring
+            .share_ring()
             .trust_state()
             .by_key
             .into_iter()
@@ -260,7 +261,7 @@ impl Observer {
             suspected_signers: suspected_signers.into_iter().take(KEYS_MAX).collect(),
             extra_authorized_keys,
             // The keys for which this node has shares, but none from the newest split.
-            keys_with_retired_shares: self.keyring.keys_with_retired_shares(),
+            keys_with_retired_shares: self.keyring.share_ring().keys_with_retired_shares(),
             rejections: recent.rejections(),
             signing_latency: recent.signing_latency(),
             fsync_us: microseconds(view.last_fsync),

@@ -32,6 +32,7 @@ impl Observer {
             .flat_map(|diagnostics| diagnostics.threshold_keys.into_keys());
 
         self.keyring
+            .share_ring()
             .trust_state()
             .by_key
             .into_keys()
@@ -52,6 +53,7 @@ impl Observer {
     /// Returns the keys whose share trusts a client that the key's policy doesn't authorize.
     pub(super) fn extra_authorized_keys(&self) -> Vec<(PublicKeyHash, PublicKey)> {
         self.keyring
+            .share_ring()
             .all_held_shares()
             .into_keys()
             .filter_map(|key| Some((key, self.extra_authorized_key(key)?)))
@@ -67,7 +69,7 @@ impl Observer {
             .policy
             .authorized_keys
             .clone();
-        let trusted = self.keyring.share_authorized_keys(&key);
+        let trusted = self.keyring.share_ring().share_authorized_keys(&key);
 
         // A share that trusts no authorized key can't sign at all, which is reported separately.
         if !trusted.iter().any(|client| authorized.contains(client)) {

@@ -1,7 +1,7 @@
 //! Looks keys up across all of a node's keystores.
 //!
 //! A node holds either a *full key*, which has a [`Signer`], or a [`Share`] of a threshold key. It
-//! can hold both while a key is being converted.
+//! can hold both while a key is being converted. The rules for shares are in [`ShareRing`].
 //!
 //! Besides key files, keys can be in a [token](hsm), in sealed files that a token decrypts, or in a
 //! [device](crate::keys::device) behind an upstream signer.
@@ -17,12 +17,8 @@
 //! 3. `start` connects to tokens and devices in the background. Their keys are missing until they
 //!    respond, and `changes` announces them.
 //! 4. `set_node` follows once the node is in a cluster, because only then does it have an ID.
-//!
-//! Holding a share doesn't make it usable, so there are several views. `all_shares` and
-//! `held_shares` cover everything that is loaded, which status reports and deletion need. `shares`
-//! returns those that this node may sign with. `usable_held_shares` also considers the key's
-//! policy, and is what the node advertises in its capabilities.
 
+mod share_ring;
 mod trust;
 mod verify;
 
@@ -31,27 +27,26 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use raft_store::replica::Replica;
 use raft_store::runtime::run_blocking;
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
-use rules::state::{Policy, SignatureMode, State};
+use rules::state::{SignatureMode, State};
 use serde::{Deserialize, Serialize};
 use tezos::sanitize::deserialize_optional_line;
-use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
+use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
 
+pub use self::share_ring::ShareRing;
+use self::trust::TrustStore;
 pub use self::trust::no_authorized_key_message;
-use self::trust::{TrustStore, check_authorized_keys};
 use super::device::{DeviceKeystore, FailedAttempt, UpstreamTransport};
 use super::file_store::FileKeystore;
 use super::pin::PinSource;
 use super::scan::scan_full_key_files;
 use super::sealed_store::SealedKeystore;
-use super::share::{HeldShares, HeldSharesByKey, Share};
-use super::threshold_keys::ThresholdKeys;
+use super::share::Share;
 use super::token::{TokenKeystore, token_config};
-use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer, share_file};
+use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{Config, KeystoreConfig, Times, TokenSource};
 use crate::exit::{Exit, ExitError};
 use crate::tasks::Tasks;
@@ -243,8 +238,10 @@ impl Keyring {
         let mut problems = self.refresh_stores(timeout);
         self.changes.send_replace(());
 
-        problems.warnings.extend(self.share_problems());
-        problems.warnings.extend(self.full_key_warning());
+        problems.warnings.extend(self.share_ring().share_problems());
+        problems
+            .warnings
+            .extend(self.share_ring().full_key_warning());
         Ok(problems)
     }
 
@@ -335,7 +332,7 @@ impl Keyring {
     pub(crate) fn is_deterministic(&self, key: &PublicKeyHash) -> bool {
         match self.find(key) {
             Ok((store, _)) => store.is_deterministic(),
-            Err(_) => self.has_only_share(key),
+            Err(_) => self.share_ring().has_only_share(key),
         }
     }
 
@@ -364,6 +361,11 @@ impl Keyring {
                 .filter(|key| self.has_full_key(key)),
         );
         keys.into_iter()
+    }
+
+    /// Returns the part of the keyring that deals with threshold keys.
+    pub const fn share_ring(&self) -> ShareRing<'_> {
+        ShareRing::of(self)
     }
 
     /// Returns a receiver that is notified whenever the set of usable keys may have changed.
@@ -395,9 +397,9 @@ impl Keyring {
 
         // Report on a share even if the full key is still here, so that the operator knows that the
         // share works before deleting the full key.
-        if self.held_shares(key).is_some() {
+        if self.share_ring().held_shares(key).is_some() {
             deterministic = deterministic.or(Some(true));
-            error = self.check_threshold_key(key, policy).err();
+            error = self.share_ring().check_threshold_key(key, policy).err();
         }
 
         KeyStatus {
@@ -412,7 +414,7 @@ impl Keyring {
         self.stores()
             .flat_map(|store| store.problems().errors)
             .chain(self.shadowed_device_problems())
-            .chain(self.share_problems())
+            .chain(self.share_ring().share_problems())
             .collect()
     }
 
@@ -483,194 +485,6 @@ impl Keyring {
 
     fn devices(&self) -> impl Iterator<Item = &DeviceKeystore> {
         self.devices.get().into_iter().flatten()
-    }
-}
-
-/// Threshold keys.
-impl Keyring {
-    /// Returns whether this node holds a share of `key` but not the full key.
-    pub fn has_only_share(&self, key: &PublicKeyHash) -> bool {
-        !self.all_shares(key).is_empty() && !self.has_full_key(key)
-    }
-
-    /// Returns whether `key` is known to be a threshold key, even if this node holds no share of
-    /// it.
-    pub(crate) fn is_threshold_key(&self, key: &PublicKeyHash) -> bool {
-        self.trust.contains(key)
-    }
-
-    /// Returns the shares of `key` that this node can use, from oldest to newest.
-    ///
-    /// Older splits are included until their shares are deleted. The nodes import a new split one
-    /// at a time, and until enough of them have it, only the old one can sign.
-    pub fn shares(&self, key: &PublicKeyHash) -> Result<Vec<Arc<Share>>, SignError> {
-        let mut shares = self.all_shares(key);
-        let Some(newest_holder) = shares.last().map(|share| share.holder()) else {
-            return Err(SignError::new("this node has no share of the key"));
-        };
-
-        if let Some(&node_id) = self.node_id.get() {
-            shares.retain(|share| share.holder() == node_id);
-        }
-        if shares.is_empty() {
-            return Err(SignError::new(format!(
-                "this node's share belongs to node {newest_holder}"
-            )));
-        }
-
-        if self.share_authorized_keys(key).is_empty() {
-            return Err(SignError::new(no_authorized_key_message(key)));
-        }
-        Ok(shares)
-    }
-
-    /// Returns the authorized keys that this node trusts to request partial signatures for `key`.
-    pub fn share_authorized_keys(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
-        self.trust.authorized_keys(key)
-    }
-
-    /// Returns a copy of the local trust state.
-    pub fn trust_state(&self) -> ThresholdKeys {
-        self.trust.snapshot()
-    }
-
-    /// Updates the local trust state from the replicated state and the splits that peers report.
-    pub(crate) fn sync_trust_state(
-        &self,
-        replica: &Replica,
-        splits: &[(PublicKeyHash, SplitNumber)],
-    ) {
-        self.trust.sync(replica, splits);
-    }
-
-    /// Describes this node's shares of `key`, if it has any.
-    pub fn held_shares(&self, key: &PublicKeyHash) -> Option<HeldShares> {
-        let shares = self.all_shares(key);
-        if shares.is_empty() {
-            return None;
-        }
-
-        Some(HeldShares {
-            shares: shares.iter().map(|share| share.report()).collect(),
-            has_whole_key: self.has_full_key(key),
-        })
-    }
-
-    pub fn all_held_shares(&self) -> HeldSharesByKey {
-        self.public_keys()
-            .iter()
-            .map(PublicKey::hash)
-            .filter_map(|key| Some((key, self.held_shares(&key)?)))
-            .collect()
-    }
-
-    /// Like [`Self::held_shares`], but only if some request could satisfy both `policy` and the
-    /// local trust state.
-    pub fn usable_held_shares(&self, key: &PublicKeyHash, policy: &Policy) -> Option<HeldShares> {
-        let authorized = &policy.authorized_keys;
-        let accepts_requests = authorized.is_empty()
-            || authorized
-                .iter()
-                .any(|baker| self.share_authorized_keys(key).contains(baker));
-
-        let held = self.held_shares(key)?;
-        if !accepts_requests || self.shares(key).is_err() {
-            return None;
-        }
-        Some(held)
-    }
-
-    /// Returns the keys for which this node holds shares, but none from the newest known split.
-    pub(crate) fn keys_with_retired_shares(&self) -> Vec<PublicKeyHash> {
-        let mut retired = Vec::new();
-        for (key, held) in self.all_held_shares() {
-            if let Some(newest) = self.trust.newest_split(&key)
-                && held.shares.iter().all(|share| share.id != newest)
-            {
-                retired.push(key);
-            }
-        }
-        retired
-    }
-
-    /// Deletes the shares of these splits, on disk and in memory. Blocks like [`Self::reload`].
-    pub(crate) fn delete_shares(
-        &self,
-        ids: &BTreeSet<Digest>,
-        timeout: Duration,
-    ) -> Result<(), ExitError> {
-        // Record the deletion first, so that even after a crash the shares can't be imported again.
-        for (key, held) in self.all_held_shares() {
-            let old = held.old_split_ids();
-            self.trust.update(|records| {
-                let splits = &mut records.by_key.entry(key).or_default().splits;
-                splits.deleted.extend(old.intersection(ids));
-            })?;
-        }
-
-        for dir in self.config.iter().filter_map(KeystoreConfig::dir) {
-            share_file::delete(dir, ids)?;
-        }
-        // Drop the shares from memory.
-        self.reload(PastFailures::Keep, timeout)?;
-        Ok(())
-    }
-
-    /// Checks that this node's share of `key` would sign the baker's requests, and only those.
-    fn check_threshold_key(
-        &self,
-        key: &PublicKeyHash,
-        policy: Option<&Policy>,
-    ) -> Result<(), SignError> {
-        self.shares(key)?;
-
-        let trusted = self.share_authorized_keys(key);
-        if let Some(baker) = trusted
-            .iter()
-            .find(|baker| self.has_full_key(&baker.hash()))
-        {
-            return Err(SignError::new(format!(
-                "this node has the secret key of the authorized key {baker}, so it could \
-                 impersonate your baker; create a new authorized key on the baker host"
-            )));
-        }
-
-        match policy {
-            Some(policy) => check_authorized_keys(key, &policy.authorized_keys, &trusted),
-            None => Ok(()),
-        }
-    }
-
-    fn share_problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
-        for (key, held) in self.all_held_shares() {
-            if self.share_authorized_keys(&key).is_empty() {
-                problems.push(no_authorized_key_message(&key));
-            } else if !held.old_split_ids().is_empty() {
-                problems.push(format!(
-                    "this node has an old share of {key}; when every node has the new one, run \
-                     `quorate key check`"
-                ));
-            }
-        }
-        problems
-    }
-
-    /// Warns about any full keys on a node that also knows of threshold keys.
-    fn full_key_warning(&self) -> Option<String> {
-        let full_keys: Vec<_> = self.full_keys().collect();
-        if full_keys.is_empty() || self.trust.is_empty() {
-            return None;
-        }
-
-        let keys = status::phrasing::join_with_and(full_keys);
-        Some(format!(
-            "this node holds the full key for {keys}; run `quorate key check` for details"
-        ))
-    }
-
-    fn all_shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
-        self.stores().flat_map(|store| store.shares(key)).collect()
     }
 }
 

@@ -135,10 +135,10 @@ fn collect_capabilities(
     if let Some(replica) = cluster.replica() {
         // Update the local records of threshold keys first, because they determine which shares are
         // usable. The empty list means that there are no splits from peers to add.
-        keyring.sync_trust_state(replica, &[]);
+        keyring.share_ring().sync_trust_state(replica, &[]);
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| !key.is_stopped()) {
-            let held = keyring.usable_held_shares(hash, &key.policy);
+            let held = keyring.share_ring().usable_held_shares(hash, &key.policy);
             let can_sign = match &held {
                 // A share of a threshold key is only useful if enough peers hold the others.
                 Some(held) if !held.has_whole_key => view.has_enough_cosigners(hash, held),

@@ -125,7 +125,7 @@ impl Components {
         let keyring = Arc::clone(&self.keyring);
         let store_splits = move |splits: &[_]| {
             if let Some(replica) = cluster.replica() {
-                keyring.sync_trust_state(replica, splits);
+                keyring.share_ring().sync_trust_state(replica, splits);
             }
         };
         tasks.spawn(

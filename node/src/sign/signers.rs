@@ -92,7 +92,7 @@ impl Signers {
         key: PublicKeyHash,
         permit: Permit,
     ) -> Result<Released, Failed> {
-        if self.keyring.has_only_share(&key) {
+        if self.keyring.share_ring().has_only_share(&key) {
             return self.release_stored_proof(key, permit);
         }
 
@@ -116,6 +116,7 @@ impl Signers {
     fn release_stored_proof(&self, key: PublicKeyHash, permit: Permit) -> Result<Released, Failed> {
         let newest_share = self
             .keyring
+            .share_ring()
             .shares(&key)
             .map_err(|error| self.cannot_sign(key, &error))?
             .pop();

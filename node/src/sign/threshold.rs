@@ -86,7 +86,7 @@ impl ThresholdSigner {
         };
 
         is_unsupported
-            && self.keyring.has_only_share(&key)
+            && self.keyring.share_ring().has_only_share(&key)
             && self.replica.state().keys.contains_key(&key)
     }
 
@@ -99,12 +99,13 @@ impl ThresholdSigner {
         let SignerRequest::Sign(request) = request else {
             return Ok(None);
         };
-        if !self.keyring.has_only_share(&request.key) {
+        if !self.keyring.share_ring().has_only_share(&request.key) {
             return Ok(None);
         }
 
         let shares = self
             .keyring
+            .share_ring()
             .shares(&request.key)
             .map_err(|error| self.signers.cannot_sign(request.key, &error))?;
         let authenticated = self.authenticate(&shares, request).await?;
@@ -225,6 +226,7 @@ impl ThresholdSigner {
 
         let mut shares = self
             .keyring
+            .share_ring()
             .shares(&request.key)
             .map_err(|error| error.message)?;
         shares.retain(|share| splits.contains(&share.sharing().id()));
@@ -285,7 +287,10 @@ impl ThresholdSigner {
     ) -> Result<AuthenticatedRequest, Refusal> {
         // Any share will do, because every split of a key has the same public key.
         let share = Arc::clone(shares.first().ok_or(Refusal::UnknownKey)?);
-        let trusted_keys = self.keyring.share_authorized_keys(&request.key);
+        let trusted_keys = self
+            .keyring
+            .share_ring()
+            .share_authorized_keys(&request.key);
         let replica = self.replica.clone();
         let request = request.clone();
 

@@ -60,7 +60,7 @@ impl Cluster {
     /// delete a share before the honest nodes have the new split.
     pub(crate) async fn own_shares(&self, keyring: &Arc<Keyring>, delete_old: bool) -> NodeShares {
         let mut report = NodeShares {
-            holdings: keyring.all_held_shares(),
+            holdings: keyring.share_ring().all_held_shares(),
             ..NodeShares::default()
         };
         let Some(own_id) = self.view().borrow().own_id else {
@@ -92,7 +92,7 @@ impl Cluster {
         let timeout = self.0.context.times.operator_deadline.div_f32(2.0);
         let deletion = spawn_blocking({
             let keyring = Arc::clone(keyring);
-            move || keyring.delete_shares(&obsolete, timeout)
+            move || keyring.share_ring().delete_shares(&obsolete, timeout)
         });
         report.error = match deletion.await {
             Ok(result) => result.err().map(|error| error.message),
@@ -100,7 +100,7 @@ impl Cluster {
         };
 
         // The deletion can fail partway, so report only the shares that are really gone.
-        report.holdings = keyring.all_held_shares();
+        report.holdings = keyring.share_ring().all_held_shares();
         report.deleted.retain(|key| {
             report
                 .holdings

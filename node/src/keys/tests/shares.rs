@@ -39,7 +39,12 @@ fn a_format_1_share_round_trips() {
     assert_eq!(path, keys.key_dir().join(format!("{}.share", share.key())));
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
 
-    let held = keys.load().unwrap().held_shares(&share.key()).unwrap();
+    let held = keys
+        .load()
+        .unwrap()
+        .share_ring()
+        .held_shares(&share.key())
+        .unwrap();
     assert_eq!(
         held.shares[0].to_string(),
         "any 2 of nodes 1, 2 and 3 can sign"
@@ -123,7 +128,7 @@ fn a_reload_decrypts_only_what_has_changed() {
             keyring
                 .signer(&secret.public_key().hash(), SignatureMode::Recorded)
                 .unwrap(),
-            keyring.shares(&key).unwrap().remove(0),
+            keyring.share_ring().shares(&key).unwrap().remove(0),
         )
     };
 
@@ -210,6 +215,7 @@ fn a_share_is_usable_only_by_its_holder_and_with_a_trusted_baker() {
                 .is_err()
         );
         keyring
+            .share_ring()
             .shares(&share.key())
             .map(|shares| shares.len())
             .map_err(|error| error.message)
@@ -259,7 +265,13 @@ fn storing_a_new_share_keeps_the_older_ones() {
     )
     .unwrap();
     assert_eq!(
-        keys.load().unwrap().held_shares(&key).unwrap().shares.len(),
+        keys.load()
+            .unwrap()
+            .share_ring()
+            .held_shares(&key)
+            .unwrap()
+            .shares
+            .len(),
         2
     );
     shares[2].store(&dir, None).unwrap();
@@ -270,13 +282,21 @@ fn storing_a_new_share_keeps_the_older_ones() {
 
     let keyring = keys.load().unwrap();
     keyring
+        .share_ring()
         .delete_shares(
-            &keyring.held_shares(&key).unwrap().old_split_ids(),
+            &keyring
+                .share_ring()
+                .held_shares(&key)
+                .unwrap()
+                .old_split_ids(),
             Duration::ZERO,
         )
         .unwrap();
     assert_eq!(order(), [0]);
-    assert_eq!(keyring.held_shares(&key).unwrap().shares.len(), 1);
+    assert_eq!(
+        keyring.share_ring().held_shares(&key).unwrap().shares.len(),
+        1
+    );
 }
 
 #[test]
