@@ -1,34 +1,29 @@
-//! A [wallet](Wallet), together with its bakers and the octez-client that can change it.
+//! Works out which keys a [wallet](Wallet) and its bakers have, name and need.
+
+mod commands;
+mod endpoint;
 
 use std::path::Path;
 
 use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use raft_store::disk;
 use status::DelegateKey;
 use status::phrasing::join_with_and;
 use tezos::{ChainId, PublicKeyHash};
 
+use self::commands::WalletCommands;
+use self::endpoint::WalletEndpoint;
 use super::connection::Connection;
 use super::frontend::Frontend;
 use crate::Result;
-use crate::local::http::get;
-use crate::local::machine::is_in_path;
-use crate::local::octez::{
-    Container, Program, Settings, default_endpoint, is_owned_by_root_or, owner,
-};
+use crate::local::octez::{Container, Program, Settings, default_endpoint, owner};
 use crate::local::old_signer::OldSigner;
 use crate::local::process::Process;
-use crate::local::shell_command::{ShellCommand, account};
-use crate::local::wallets::{
-    AUTHORIZED_KEY_ALIAS, Alias, BACKUP_PREFIX, SigningMethod, Wallet, real_path,
-};
+use crate::local::shell_command::ShellCommand;
+use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, Alias, SigningMethod, Wallet, real_path};
 
-const OCTEZ_CLIENT: &str = "octez-client";
-
-/// A wallet together with its bakers. The commands that it builds run as the wallet's owner, so
-/// root never writes to the wallet.
+/// A wallet together with its bakers.
 pub(crate) struct WalletClient<'a> {
     pub(crate) wallet: Wallet,
     pub(crate) aliases: Vec<Alias>,
@@ -39,13 +34,8 @@ pub(crate) struct WalletClient<'a> {
     pub(crate) needed_keys: Vec<DelegateKey>,
     /// Those that the cluster doesn't hold.
     pub(crate) keys_elsewhere: Vec<DelegateKey>,
-    /// Why this host can't run octez-client for it. Its commands are then written for the operator
-    /// to run elsewhere.
-    pub(crate) unrunnable_reason: Option<&'static str>,
-    /// The URL of its octez-node.
-    pub(super) endpoint: String,
-    /// The octez-client executable.
-    program: String,
+    pub(crate) commands: WalletCommands,
+    pub(super) endpoint: WalletEndpoint,
 }
 
 impl<'a> WalletClient<'a> {
@@ -84,18 +74,17 @@ impl<'a> WalletClient<'a> {
             .filter(|baker| baker.user == user && baker.container.is_none())
             .find_map(Program::octez_client_path);
 
-        let unrunnable_reason = why_unrunnable(&wallet, user, &bakers, program.as_deref());
+        let endpoint = endpoint(bakers.first().copied(), &bakers, &wallet);
 
         Some(Self {
             aliases: wallet.aliases()?,
-            endpoint: endpoint(bakers.first().copied(), &wallet),
-            program: program.unwrap_or_else(|| OCTEZ_CLIENT.to_owned()),
+            commands: WalletCommands::new(&wallet, user, &bakers, program, &endpoint.url),
+            endpoint,
             needed_keys: Vec::new(),
             keys_elsewhere: Vec::new(),
             wallet,
             user,
             bakers,
-            unrunnable_reason,
         })
     }
 
@@ -129,40 +118,6 @@ impl<'a> WalletClient<'a> {
         ))
     }
 
-    /// Returns an octez-client command for this wallet.
-    pub(crate) fn command<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> ShellCommand {
-        let dir = self.dir_in_commands().to_string_lossy();
-        let mut command = if self.unrunnable_reason.is_some() {
-            vec![OCTEZ_CLIENT, "--base-dir", &dir]
-        } else {
-            vec![
-                &*self.program,
-                "--base-dir",
-                &dir,
-                "--endpoint",
-                &self.endpoint,
-            ]
-        };
-        for word in words {
-            command.push(word);
-        }
-        self.as_owner(&command)
-    }
-
-    /// Returns a harmless command that shows whether octez-client works. If the wallet's directory
-    /// is missing, which octez-client rejects, the command creates it instead.
-    pub(crate) fn probe_or_create_dir_command(&self) -> ShellCommand {
-        if self.wallet.dir.exists() {
-            self.command(["list", "known", "addresses"])
-        } else {
-            self.create_dir_command()
-        }
-    }
-
-    pub(crate) fn create_dir_command(&self) -> ShellCommand {
-        self.as_owner(&["mkdir", "-m", "700", &self.wallet.dir.to_string_lossy()])
-    }
-
     /// Returns the command that creates its
     /// [authorized key](rules::state::Policy::authorized_keys), unless it has one.
     pub(crate) async fn authorized_key_command_if_missing(&self) -> Option<ShellCommand> {
@@ -174,72 +129,10 @@ impl<'a> WalletClient<'a> {
             return None;
         }
 
-        // Octez encrypts a new key, and accepts `--unencrypted`, only while it reaches a Mainnet
-        // node. If the operator runs the command, we can't tell which node it would reach, so we
-        // point it at a closed port.
-        if self.unrunnable_reason.is_some() {
-            return Some(self.command([
-                "--endpoint",
-                "http://127.0.0.1:1",
-                "gen",
-                "keys",
-                AUTHORIZED_KEY_ALIAS,
-            ]));
-        }
-        let is_mainnet = self
-            .rpc(&self.endpoint, "/version")
-            .await
-            .is_some_and(|version| version.contains("\"TEZOS_MAINNET"));
-
-        let mut words = vec!["gen", "keys", AUTHORIZED_KEY_ALIAS];
-        if is_mainnet {
-            words.push("--unencrypted");
-        }
-        Some(self.command(words))
-    }
-
-    /// Returns the command that backs up its keys, if it has any, and the backup's location.
-    pub(crate) fn backup_command(&self) -> Option<(ShellCommand, String)> {
-        let dir = self.dir_in_commands();
-        let files: Vec<_> = ["secret_keys", "public_keys", "public_key_hashs"]
-            .into_iter()
-            .filter(|name| self.wallet.dir.join(name).exists())
-            .map(|name| dir.join(name).display().to_string())
-            .collect();
-        if files.is_empty() {
-            return None;
-        }
-
-        let on_host = disk::first_unused_path(&self.wallet.dir.join(BACKUP_PREFIX));
-        let destination = dir.join(on_host.file_name()?).display().to_string();
-        let mut words = vec!["install", "-D", "-m", "600", "-t", &destination];
-        words.extend(files.iter().map(String::as_str));
-        Some((self.as_owner(&words), destination))
-    }
-
-    /// Says where the operator must run this wallet's commands.
-    pub(crate) fn where_to_run(&self) -> &'static str {
-        match (self.container(), self.unrunnable_reason) {
-            (Some(_), _) => "in the container, as the baker's user",
-            (None, Some(_)) => "as the baker's user, with the wallet's path as the baker sees it",
-            (None, None) => "here",
-        }
-    }
-
-    fn as_owner(&self, words: &[&str]) -> ShellCommand {
-        // A command that the operator runs elsewhere must not switch to a user of this host.
-        let user = if self.unrunnable_reason.is_some() {
-            Uid::effective()
-        } else {
-            self.user
-        };
-        ShellCommand::for_user(user, words.iter().copied())
-    }
-
-    fn dir_in_commands(&self) -> &Path {
-        self.container()
-            .and_then(|container| container.wallet.as_deref())
-            .unwrap_or(&self.wallet.dir)
+        // Only a command that we run ourselves contacts this endpoint.
+        let is_mainnet =
+            self.commands.unrunnable_reason.is_none() && self.endpoint.is_mainnet().await;
+        Some(self.commands.generate_key(AUTHORIZED_KEY_ALIAS, is_mainnet))
     }
 
     pub(crate) fn container(&self) -> Option<&Container> {
@@ -250,31 +143,14 @@ impl<'a> WalletClient<'a> {
 
     /// Returns whether its octez-node is on a chain for which the cluster has none of its keys.
     pub(crate) async fn has_other_chain(&self, roster: &Roster) -> bool {
-        self.chain()
+        self.endpoint
+            .chain()
             .await
             .is_some_and(|chain| is_other_chain(chain, roster))
     }
 
-    pub(super) async fn chain(&self) -> Option<ChainId> {
-        self.chain_at(&self.endpoint).await
-    }
-
-    pub(super) async fn chain_of(&self, baker: &Program) -> Option<ChainId> {
-        self.chain_at(&endpoint(Some(baker), &self.wallet)).await
-    }
-
-    async fn chain_at(&self, endpoint: &str) -> Option<ChainId> {
-        serde_json::from_str(&self.rpc(endpoint, "/chains/main/chain_id").await?).ok()
-    }
-
-    async fn rpc(&self, endpoint: &str, path: &str) -> Option<String> {
-        // The endpoint's address means something else on the host.
-        if self.bakers.iter().any(|baker| baker.has_own_network()) {
-            return None;
-        }
-
-        let url = format!("{}{path}", endpoint.trim_end_matches('/'));
-        Some(get(&url, None).await.ok()?.body)
+    pub(super) fn endpoint_of(&self, baker: &Program) -> WalletEndpoint {
+        endpoint(Some(baker), &self.bakers, &self.wallet)
     }
 
     /// Returns whether it points at a connection's load balancer, or is meant to.
@@ -480,36 +356,6 @@ fn is_credible_baker(baker: &Program, wallet_owner: Uid) -> bool {
         || baker.container.is_some()
 }
 
-/// Returns the reason, if any, why this host can't run octez-client as a wallet's owner.
-fn why_unrunnable(
-    wallet: &Wallet,
-    wallet_owner: Uid,
-    bakers: &[&Program],
-    octez_client: Option<&str>,
-) -> Option<&'static str> {
-    if bakers.iter().any(|baker| baker.container.is_some()) {
-        return Some("its baker runs in a container");
-    }
-    if !is_owned_by_root_or(wallet_owner, &wallet.dir) {
-        return Some("a directory or link in its path belongs to another user");
-    }
-    if wallet_owner != Uid::effective() && account(wallet_owner).is_none() {
-        return Some("its owner has no account on this host");
-    }
-    if octez_client.is_none() && !is_in_path(OCTEZ_CLIENT) {
-        return Some("this host has no octez-client");
-    }
-
-    // We would back up this wallet, but octez-client would change another.
-    match wallet.redirect() {
-        Ok(None) => None,
-        Ok(Some(_)) => Some(
-            "`base_dir` in its `config` file names another directory, which you must correct first",
-        ),
-        Err(_) => Some("its `config` file is unreadable or invalid, which you must correct first"),
-    }
-}
-
 /// Falls back on the wallet's own `config` file if we don't know the baker's command line.
 fn settings(baker: Option<&Program>, wallet: &Wallet) -> Option<Settings> {
     baker
@@ -517,8 +363,11 @@ fn settings(baker: Option<&Program>, wallet: &Wallet) -> Option<Settings> {
         .or_else(|| wallet.client_settings().ok())
 }
 
-fn endpoint(baker: Option<&Program>, wallet: &Wallet) -> String {
-    settings(baker, wallet).map_or_else(default_endpoint, |settings| settings.endpoint)
+fn endpoint(baker: Option<&Program>, all_bakers: &[&Program], wallet: &Wallet) -> WalletEndpoint {
+    WalletEndpoint {
+        url: settings(baker, wallet).map_or_else(default_endpoint, |settings| settings.endpoint),
+        is_in_other_network: all_bakers.iter().any(|baker| baker.has_own_network()),
+    }
 }
 
 /// Returns whether every key of the cluster is restricted to other chains. A cluster without keys

@@ -77,8 +77,8 @@ impl<'a> BakerInstance<'a> {
             return false;
         }
 
-        let ours = self.client.chain_of(self.program).await;
-        let theirs = other.client.chain_of(other.program).await;
+        let ours = self.client.endpoint_of(self.program).chain().await;
+        let theirs = other.client.endpoint_of(other.program).chain().await;
         ours.is_none() || theirs.is_none() || ours == theirs
     }
 

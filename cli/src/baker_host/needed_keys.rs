@@ -49,7 +49,7 @@ pub(crate) async fn find_needed_keys(
 
 /// Like [`find_needed_keys`], for a cluster that we know only by the URL of its load balancer.
 pub(crate) async fn find_needed_keys_at(client: &mut WalletClient<'_>, url: &str) {
-    if client.chain().await.is_none() {
+    if client.endpoint.chain().await.is_none() {
         return;
     }
 
@@ -71,7 +71,7 @@ async fn needed_by(
     roster: &Roster,
     in_use: &BTreeSet<PublicKeyHash>,
 ) -> Vec<DelegateKey> {
-    let chain = client.chain().await;
+    let chain = client.endpoint.chain().await;
     let own_keys: Vec<_> = roster
         .keys
         .iter()
@@ -114,7 +114,7 @@ async fn look_up_delegates(
     own_keys: &[&RosterKey],
 ) -> BTreeMap<PublicKeyHash, Vec<DelegateKey>> {
     let mut delegates = BTreeMap::new();
-    let Ok(octez_node) = client.endpoint.parse::<OctezNode>() else {
+    let Ok(octez_node) = client.endpoint.url.parse::<OctezNode>() else {
         return delegates;
     };
 

@@ -153,7 +153,7 @@ fn needs_cached_key(client: &WalletClient<'_>, key: PublicKeyHash, signer: &str)
          wallet while the signer is running, and then follow {}. Leave the baker's list of keys as \
          it is, because your installer may use it for payouts. Run this {}",
         retirement_steps(),
-        client.where_to_run()
+        client.commands.where_to_run()
     );
     let uri = printable_key_uri(signer, key).unwrap_or_else(|| {
         advice.push_str(", with that signer's URL in place of SIGNER_URL");
@@ -164,7 +164,9 @@ fn needs_cached_key(client: &WalletClient<'_>, key: PublicKeyHash, signer: &str)
     let alias = client
         .alias_of(key)
         .map_or_else(|| format!("old-{key}"), str::to_owned);
-    let import = client.command(["import", "secret", "key", &alias, &uri, "--force"]);
+    let import = client
+        .commands
+        .octez_client(["import", "secret", "key", &alias, &uri, "--force"]);
     Finding::new(LocalCode::ReplacedSigner, Severity::Nothing, diagnosis)
         .with_command(advice, import.text())
 }

@@ -33,7 +33,7 @@ pub(crate) async fn run(
     let from_host = client
         .container()
         .and_then(|_| client.without_bakers())
-        .filter(|client| client.unrunnable_reason.is_none());
+        .filter(|client| client.commands.unrunnable_reason.is_none());
     let client = from_host.as_ref().unwrap_or(client);
 
     let key = obtain(client, prompt).await?;
@@ -63,17 +63,17 @@ async fn create_if_missing(client: &WalletClient<'_>, prompt: Prompt) -> Result<
     let mut commands = Vec::new();
     // octez-client rejects a base directory that doesn't exist.
     if !client.wallet.dir.exists() {
-        commands.push(client.create_dir_command());
+        commands.push(client.commands.create_dir());
     }
     commands.push(generate);
 
-    if let Some(reason) = client.unrunnable_reason {
+    if let Some(reason) = client.commands.unrunnable_reason {
         return Err(ExitError::failed(format!(
             "cannot change {}, because {reason}.\n\
              Run this {}, and then repeat this command:\n\n\
              {}",
             client.wallet.dir.display(),
-            client.where_to_run(),
+            client.commands.where_to_run(),
             script::listing(&commands)
         )));
     }
@@ -83,12 +83,13 @@ async fn create_if_missing(client: &WalletClient<'_>, prompt: Prompt) -> Result<
 
 /// Asks octez-client for the public key, or reads the wallet's files if this host can't run it.
 fn public_key(client: &WalletClient<'_>) -> Result<PublicKey> {
-    let key = if client.unrunnable_reason.is_some() {
+    let key = if client.commands.unrunnable_reason.is_some() {
         client.wallet.public_key(AUTHORIZED_KEY_ALIAS)
     } else {
         let _progress = Progress::start("Reading the public key");
         let shown = client
-            .command(["show", "address", AUTHORIZED_KEY_ALIAS])
+            .commands
+            .octez_client(["show", "address", AUTHORIZED_KEY_ALIAS])
             .run_with_timeout(Duration::from_mins(1))?;
         // `show address` prints the key among labels and its hash, none of which parse as one.
         shown.split_whitespace().find_map(|word| word.parse().ok())

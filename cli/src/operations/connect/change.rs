@@ -111,11 +111,12 @@ impl<'a> Change<'a> {
         {
             commands.extend(
                 client
-                    .backup_command()
+                    .commands
+                    .backup()
                     .map(|(command, _destination)| command),
             );
             for AliasImport { name, key } in &self.imports {
-                commands.push(client.command([
+                commands.push(client.commands.octez_client([
                     "import",
                     "secret",
                     "key",
@@ -134,7 +135,7 @@ impl<'a> Change<'a> {
         let client = self.target.client;
         // Without imports, no baker has to restart, so only creating a key can need the operator.
         let cannot_create_key =
-            self.create_authorized_key.is_some() && client.unrunnable_reason.is_some();
+            self.create_authorized_key.is_some() && client.commands.unrunnable_reason.is_some();
         if self.imports.is_empty() && !cannot_create_key {
             return None;
         }
@@ -174,7 +175,7 @@ impl<'a> Change<'a> {
         let fix = format!(
             "{reason}\n\
              Run the following {}. Then restart the baker, and run `quorate check` on this host",
-            client.where_to_run()
+            client.commands.where_to_run()
         );
 
         // The import overwrites a secret key, so it must not run if the backup fails.
@@ -185,7 +186,7 @@ impl<'a> Change<'a> {
     /// Explains why we can't edit the wallet, or can't stop and restart its bakers.
     fn obstacle(&self) -> Option<String> {
         let client = self.target.client;
-        if let Some(reason) = client.unrunnable_reason {
+        if let Some(reason) = client.commands.unrunnable_reason {
             return Some(format!("{}.", capitalize(reason)));
         }
 
@@ -213,7 +214,7 @@ impl<'a> Change<'a> {
 
     pub(super) fn describe_backup(&self) -> Option<String> {
         let client = self.target.client;
-        let (_, copy) = client.backup_command()?;
+        let (_, copy) = client.commands.backup()?;
         let is_secret = |alias: &Alias| alias.signing_method == SigningMethod::LocalSecret;
         let content = if self.replaced.iter().copied().any(is_secret) {
             "It contains your baker's secret key."

@@ -135,7 +135,8 @@ impl Plan {
         if !change.imports.is_empty() {
             output::paragraph(&describe_baker(client));
             // Find out whether octez-client works before anything is stopped.
-            self.changes.insert(0, client.probe_or_create_dir_command());
+            self.changes
+                .insert(0, client.commands.probe_or_create_dir());
 
             // A baker keeps its keys in memory. If we are interrupted, it must be off rather than
             // signing the old way.

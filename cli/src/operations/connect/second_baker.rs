@@ -133,12 +133,17 @@ async fn refusal(
 fn how_to_replace_copied_key(client: &WalletClient<'_>, key: &RosterKey) -> String {
     let stops: BTreeSet<_> = client.running_bakers().flat_map(stop_command).collect();
     let mut commands = Vec::from_iter(stops);
-    commands.extend(client.backup_command().map(|(command, _)| command));
+    commands.extend(client.commands.backup().map(|(command, _)| command));
     for alias in &client.aliases {
         if (key.authorizes(alias.key) || alias.name == AUTHORIZED_KEY_ALIAS)
             && alias.signing_method != SigningMethod::WatchOnly
         {
-            commands.push(client.command(["forget", "address", &alias.name, "--force"]));
+            commands.push(client.commands.octez_client([
+                "forget",
+                "address",
+                &alias.name,
+                "--force",
+            ]));
         }
     }
 

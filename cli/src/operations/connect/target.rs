@@ -131,7 +131,7 @@ impl Target<'_> {
     /// Returns a command that requests a harmless signature, if the wallet is allowed to.
     pub(super) fn test_command(&self) -> Option<ShellCommand> {
         let client = self.client;
-        if !client.has_baker() || client.unrunnable_reason.is_some() {
+        if !client.has_baker() || client.commands.unrunnable_reason.is_some() {
             return None;
         }
 
@@ -145,7 +145,11 @@ impl Target<'_> {
             .iter()
             .find(|alias| alias.key == key && alias.signing_method != SigningMethod::WatchOnly);
         let name = alias.map_or_else(|| client.alias_for(key), |alias| alias.name.clone());
-        Some(client.command(["sign", "message", "quorate", "for", &name]))
+        Some(
+            client
+                .commands
+                .octez_client(["sign", "message", "quorate", "for", &name]),
+        )
     }
 
     /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in

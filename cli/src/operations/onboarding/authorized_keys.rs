@@ -158,7 +158,7 @@ async fn offer_local_wallet(machine: &Machine, prompt: Prompt) -> Result<Option<
     let inventory = connect::collect_inventory(machine);
     let clients = inventory.clients();
     let client = match WalletClient::only_baker(&clients) {
-        Ok(client) if client.has_baker() && client.unrunnable_reason.is_none() => client,
+        Ok(client) if client.has_baker() && client.commands.unrunnable_reason.is_none() => client,
         Ok(_) | Err(_) => return Ok(None),
     };
 
