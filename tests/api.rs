@@ -2,7 +2,7 @@
 
 mod chain_head;
 mod client_example;
-pub(crate) mod https;
+mod https;
 mod octez_traffic;
 mod open_files;
 mod taquito;

@@ -1,6 +1,5 @@
 //! Compatibility with earlier releases: their interfaces and stored data, upgrades and downgrades.
 
-pub(crate) mod builds;
 mod downgrade;
 mod earlier_data;
 mod full_key;
@@ -8,6 +7,6 @@ mod invocations;
 mod json_values;
 mod refusals;
 mod released;
-pub(crate) mod rolling;
+mod rolling;
 mod safety_stops;
 mod upgrade;

@@ -3,8 +3,8 @@
 use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::cluster::power::wait_for_metric;
-use crate::keys::migrate::{block_header, start_https_redirect, start_octez_node};
+use crate::support::head_server::{block_header, start_https_redirect, start_octez_node};
+use crate::support::ops_port::wait_for_metric;
 use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round};
 

@@ -3,43 +3,18 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use cli::dev::process::NodeProcess;
 use client::{Client, Options};
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use test_kit::wait_for;
 
+use crate::support::certificate::{DAY, TestCertificate, issue_certificate};
 use crate::support::new_node::configure;
 use crate::support::raw;
 use crate::support::world::{PATIENCE, directory, quorate};
-
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// A self-signed certificate for localhost and its private key, both in PEM format.
-pub(crate) struct TestCertificate {
-    pub(crate) pem: String,
-    pub(crate) key: String,
-}
-
-pub(crate) fn issue_certificate(valid_for: Duration) -> TestCertificate {
-    #[expect(clippy::disallowed_methods, reason = "certificates have dates")]
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
-    params.not_after = date_time_ymd(1970, 1, 1) + now.unwrap() + valid_for;
-
-    // `openssl req -x509` marks its certificates as CAs, so operators will have such certificates.
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-
-    let key = KeyPair::generate().unwrap();
-    let certificate = params.self_signed(&key).unwrap();
-    TestCertificate {
-        pem: certificate.pem(),
-        key: key.serialize_pem(),
-    }
-}
 
 /// Writes `text` to a new file and atomically points the link at it, as certbot does.
 fn replace_symlink(dir: &Path, name: &str, text: &str) {

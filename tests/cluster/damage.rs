@@ -2,7 +2,6 @@
 //! the present state of its files.
 
 use std::fs;
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,10 +11,11 @@ use test_kit::wait_for;
 use tezos::Curve;
 use tokio::time::sleep;
 
-use crate::cluster::power::wait_for_metric;
-use crate::compatibility::rolling::{SigningLoad, shut_down};
-use crate::keys::redundant_bakers::wait_for_page;
-use crate::status::commands::check_json;
+use crate::support::damage::flip;
+use crate::support::load::SigningLoad;
+use crate::support::ops_port::{wait_for_metric, wait_for_page};
+use crate::support::piped::check_json;
+use crate::support::restart::shut_down;
 use crate::support::world::{PATIENCE, World};
 
 const CURVES: &[Curve] = &[Curve::Ed25519];
@@ -37,13 +37,6 @@ pub(super) async fn failed_start(world: &mut World, id: u64) -> Option<i32> {
     world.start(id);
     let node = world.cluster.node(id).unwrap();
     node.wait_for_exit(PATIENCE).await.unwrap().code()
-}
-
-/// Flips a bit in place, so a second call repairs the file.
-pub(crate) fn flip(path: &Path) {
-    let byte = fs::read(path).unwrap()[12] ^ 4;
-    let file = fs::File::options().write(true).open(path).unwrap();
-    file.write_all_at(&[byte], 12).unwrap();
 }
 
 fn find_file(dir: &Path, part_of_name: &str) -> PathBuf {

@@ -10,10 +10,10 @@ use test_kit::octez_node::Fault;
 use tezos::{Curve, Kind};
 
 use super::damage::{failed_start, finding};
-use crate::cluster::power::wait_for_metric;
-use crate::compatibility::builds::release_build;
-use crate::compatibility::rolling::{restart, shut_down};
-use crate::status::chain_monitor::bakery::Bakery;
+use crate::support::bakery::Bakery;
+use crate::support::builds::release_build;
+use crate::support::ops_port::wait_for_metric;
+use crate::support::restart::{restart, shut_down};
 use crate::support::world::{CHAIN, Outcome, World, attestation, level_round};
 
 #[tokio::test]

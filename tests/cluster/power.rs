@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cli::dev::ports::Ports;
 use cli::dev::process::NodeProcess;
-use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::cluster::replace_nodes::bake;
-use crate::support::raw;
-use crate::support::world::{PATIENCE, World, directory, plan, wait_for_signatures};
+use crate::support::load::bake;
+use crate::support::ops_port::wait_for_metric;
+use crate::support::world::{World, directory, plan, wait_for_signatures};
 
 /// An `upsd` server with a mock UPS per node, `ups1` to `ups3`. Each reads its status from a file.
 struct UpsServer {
@@ -78,20 +77,6 @@ impl Drop for UpsServer {
             process.wait().unwrap();
         }
     }
-}
-
-/// Waits until a node's metrics contain exactly this line.
-pub(crate) async fn wait_for_metric(world: &World, id: u64, line: &str) {
-    wait_for(line, PATIENCE, || async {
-        let response = raw::exchange(world.node(id).ports().ops, &raw::get("/metrics")).await;
-        if response.body.lines().any(|metric| metric == line) {
-            Ok(())
-        } else {
-            Err(format!("node {id}"))
-        }
-    })
-    .await
-    .unwrap();
 }
 
 #[tokio::test]

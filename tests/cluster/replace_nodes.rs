@@ -13,16 +13,17 @@ use raft_store::replica::Committed;
 use rules::NodeId;
 use rules::command::OperatorCommand;
 use rules::state::NodeStatus;
-use status::{NodeReport, Status};
+use status::Status;
 use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::support::checker::Checker;
-use crate::support::new_node::{NewNode, configure};
+use crate::support::load::bake;
+use crate::support::new_node::{NewNode, configure, members, new_node};
 use crate::support::world::{
-    Outcome, PATIENCE, World, attestation, level_round, rounds, sign_with_retry, try_sign,
+    Outcome, PATIENCE, World, attestation, level_round, rounds, sign_with_retry,
     wait_for_signatures,
 };
 
@@ -30,22 +31,6 @@ use crate::support::world::{
 fn client(urls: &[String]) -> Client {
     let endpoints = urls.iter().map(|url| url.parse().unwrap());
     Client::new(endpoints.collect(), Options::default()).unwrap()
-}
-
-/// Creates a new node with the keys of `world`, which will join its cluster.
-pub(crate) async fn new_node(world: &World, id: u64) -> NewNode {
-    let status = match world.cluster.status(1).await {
-        Ok(status) => status,
-        Err(_) => world.cluster.status(2).await.unwrap(),
-    };
-    let keys = world.node(1).data_dir().join("keys");
-    NewNode::start(id, world.dir(), &keys, &members(&status)).await
-}
-
-/// Returns the members in the format that `quorate init --join` expects.
-fn members(status: &Status) -> Vec<String> {
-    let member = |node: &NodeReport| format!("{}#{}", node.address, node.fingerprint);
-    status.nodes.iter().map(member).collect()
 }
 
 async fn voter_count(node: &NodeProcess) -> usize {
@@ -118,26 +103,6 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
 
     old.start().unwrap();
     assert_eq!(old.wait_for_exit(PATIENCE).await.unwrap().code(), Some(66));
-}
-
-/// Requests attestations for successive rounds until `stop` is set. Panics if one isn't signed.
-pub(crate) async fn bake(
-    client: Client,
-    (checker, key): (Arc<Checker>, PublicKey),
-    signed: Arc<AtomicUsize>,
-    stop: Arc<AtomicBool>,
-) {
-    for at in rounds(5) {
-        if stop.load(Ordering::Relaxed) {
-            return;
-        }
-
-        let message = attestation(&key, at, 0);
-        try_sign(&client, &checker, &key, &message)
-            .await
-            .signature();
-        signed.fetch_add(1, Ordering::Relaxed);
-    }
 }
 
 #[tokio::test]

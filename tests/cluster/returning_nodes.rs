@@ -17,7 +17,7 @@ use test_kit::wait_for;
 use tezos::Curve;
 use tokio::time::sleep;
 
-use crate::compatibility::builds::release_build;
+use crate::support::builds::release_build;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{
     Outcome, PATIENCE, World, attestation, level_round, plan, sign_with_retry,

@@ -9,9 +9,11 @@ use raft_store::disk;
 use test_kit::copy;
 use tezos::{Curve, Kind};
 
-use super::builds::release_build;
-use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
-use crate::keys::redundant_bakers::wait_for_page;
+use super::rolling::cluster_of;
+use crate::support::builds::release_build;
+use crate::support::load::SigningLoad;
+use crate::support::ops_port::wait_for_page;
+use crate::support::restart::{restart, shut_down};
 use crate::support::world::{PATIENCE, World, attestation, quorate};
 
 /// Starts a node that must exit with code 65, and returns what it logged.

@@ -11,7 +11,7 @@ use test_kit::releases::{self, releases};
 use test_kit::wait_for;
 use tezos::{Kind, LevelRound, Round};
 
-use crate::cluster::replace_nodes::new_node;
+use crate::support::new_node::new_node;
 use crate::support::world::{CHAIN, CURVES, PATIENCE, World, attestation, level_round, plan};
 
 /// Its data has to pass through every migration.

@@ -7,7 +7,7 @@ use node::peers::invitation::InvitationCode;
 use raft_store::disk;
 use serde_json::Value;
 
-use super::builds::release_build;
+use crate::support::builds::release_build;
 use crate::support::world::{directory, quorate};
 
 #[test]

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::builds::release_build;
+use crate::support::builds::release_build;
 use crate::support::world::{directory, quorate};
 
 macro_rules! release_scripts {

@@ -2,9 +2,9 @@
 
 use tezos::{Curve, SecretKey};
 
-use super::builds::release_build;
-use super::rolling::restart;
+use crate::support::builds::release_build;
 use crate::support::requests::{TEZ, edit_policy, request, request_proof, staking};
+use crate::support::restart::restart;
 use crate::support::world::World;
 
 #[tokio::test]

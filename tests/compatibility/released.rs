@@ -21,8 +21,8 @@ use test_kit::releases::releases;
 use test_kit::wait_for;
 use tezos::{Curve, SecretKey};
 
-use crate::api::https::{DAY, TestCertificate, issue_certificate};
-use crate::status::commands::check_json;
+use crate::support::certificate::{DAY, TestCertificate, issue_certificate};
+use crate::support::piped::check_json;
 use crate::support::world::{CURVES, PATIENCE, World, attestation, level_round, plan};
 
 /// Maps each observed output, such as `status --json: .nodes[].id`, to its type.

@@ -7,9 +7,9 @@ use std::path::Path;
 use test_kit::wait_for;
 use tokio::process::Command;
 
-use super::builds::release_build;
-use super::rolling::{restart, shut_down};
-use crate::keys::safety_stops::{APPLY, MIGRATE, Playbook};
+use crate::support::builds::release_build;
+use crate::support::playbook::{APPLY, MIGRATE, Playbook};
+use crate::support::restart::{restart, shut_down};
 use crate::support::world::{PATIENCE, quorate};
 
 #[tokio::test]
@@ -20,7 +20,7 @@ async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
         let output = Command::new(release_build("0.8.0"))
             .args(playbook.arguments(command))
             .arg("--config")
-            .arg(playbook.0.world.node(2).config())
+            .arg(playbook.bakery.world.node(2).config())
             .output()
             .await
             .unwrap();
@@ -51,7 +51,7 @@ async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
     is_refused(MIGRATE, "safety stop").await;
 
     playbook.attest_elsewhere(150, 0);
-    playbook.0.chain.facts().level = 161;
+    playbook.bakery.chain.facts().level = 161;
     is_refused(
         "key enroll $KEY --watermarks $CHAIN=149",
         "that level again",
@@ -67,7 +67,7 @@ async fn a_stop_survives_a_rollback_and_the_cli_enforces_it_r49() {
     playbook.detect_other_signer(110).await;
 
     for id in 1..=3 {
-        restart(&mut playbook.0.world, id, &release_build("0.8.0")).await;
+        restart(&mut playbook.bakery.world, id, &release_build("0.8.0")).await;
         playbook.wait_for_alarm(true).await;
         playbook
             .is_refused(3, APPLY, "another signer was using it")
@@ -75,12 +75,12 @@ async fn a_stop_survives_a_rollback_and_the_cli_enforces_it_r49() {
     }
 
     playbook.succeeds(1, "key enable $KEY").await;
-    assert!(playbook.0.policy().await.enabled);
+    assert!(playbook.bakery.policy().await.enabled);
 }
 
 async fn switch_to(playbook: &mut Playbook, build: &Path) {
     for id in 1..=3 {
-        restart(&mut playbook.0.world, id, build).await;
+        restart(&mut playbook.bakery.world, id, build).await;
     }
 }
 
@@ -89,12 +89,12 @@ async fn switch_to(playbook: &mut Playbook, build: &Path) {
 async fn a_damaged_stop_from_0_9_0_stays_in_force_and_closes_only_its_true_level_r49() {
     let mut playbook = Playbook::start().await;
     switch_to(&mut playbook, &release_build("0.9.0")).await;
-    playbook.0.wait_for_mempool_polls().await;
-    playbook.0.other_signs(110);
+    playbook.bakery.wait_for_mempool_polls().await;
+    playbook.bakery.other_signs(110);
     playbook.wait_for_alarm(true).await;
 
     // That version's file has no checksum, so every node adopts the wrong level.
-    let file = playbook.0.world.node(1).data_dir().join("stops.json");
+    let file = playbook.bakery.world.node(1).data_dir().join("stops.json");
     let is_saved = || async { file.exists() };
     wait_for("stops.json", PATIENCE, is_saved).await.unwrap();
     let stored = fs::read_to_string(&file).unwrap();
@@ -121,7 +121,7 @@ async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49()
     playbook.detect_other_signer(110).await;
     playbook.succeeds(1, "key disable $KEY").await;
     playbook.wait_for_alarm(false).await;
-    let world = &mut playbook.0.world;
+    let world = &mut playbook.bakery.world;
     for id in 1..=3 {
         shut_down(world, id).await;
     }
@@ -139,7 +139,7 @@ async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49()
     switch_to(&mut playbook, Path::new(quorate())).await;
     playbook.is_refused(2, APPLY, "as a safety stop").await;
     playbook.attest_elsewhere(200, 0);
-    playbook.0.chain.facts().level = 220;
+    playbook.bakery.chain.facts().level = 220;
     playbook
         .succeeds(2, "key enroll $KEY --watermarks $CHAIN=200")
         .await;

@@ -9,9 +9,12 @@ use test_kit::releases::rolling_upgrade_versions;
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
-use super::builds::{newest_release_build, release_build};
-use super::rolling::{SigningLoad, cluster_of, restart, shut_down};
-use crate::keys::redundant_bakers::{Baker, wait_for_page};
+use super::rolling::cluster_of;
+use crate::support::baker::Baker;
+use crate::support::builds::{newest_release_build, release_build};
+use crate::support::load::SigningLoad;
+use crate::support::ops_port::wait_for_page;
+use crate::support::restart::{restart, shut_down};
 use crate::support::world::{PATIENCE, World, attestation, level_round, plan, quorate};
 
 #[tokio::test]

@@ -10,8 +10,9 @@ use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use super::migrate::import_new_key;
-use super::redundant_bakers::{Baker, wait_for_page};
+use crate::support::baker::Baker;
 use crate::support::new_node::NewNode;
+use crate::support::ops_port::wait_for_page;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, plan};
 
 #[tokio::test]

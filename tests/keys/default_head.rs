@@ -9,7 +9,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::migrate::{block_header, import_new_key, start_octez_node};
+use super::migrate::import_new_key;
+use crate::support::head_server::{block_header, start_octez_node};
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, quorate};
 
 #[tokio::test]

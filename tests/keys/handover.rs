@@ -6,8 +6,8 @@ use serde_json::json;
 use test_kit::octez_node::Fault;
 use tezos::{Curve, SecretKey};
 
-use super::safety_stops::Playbook;
-use crate::status::chain_monitor::bakery::Bakery;
+use crate::support::bakery::Bakery;
+use crate::support::playbook::Playbook;
 
 const IMPORT: &str = "key enroll $KEY --watermarks $CHAIN=150";
 const UNCONFIRMED: &str = "has not confirmed";
@@ -15,7 +15,7 @@ const UNCONFIRMED: &str = "has not confirmed";
 #[tokio::test]
 async fn newer_watermarks_alone_lift_no_stop_r49() {
     let playbook = Playbook::start().await;
-    let chain = &playbook.0.chain;
+    let chain = &playbook.bakery.chain;
     playbook.succeeds(1, "key disable $KEY").await;
     chain.facts().level = 200;
     playbook.is_refused(1, IMPORT, UNCONFIRMED).await;
@@ -41,7 +41,7 @@ async fn losing_the_side_files_neither_weakens_a_stop_nor_reopens_its_level_r49(
     let mut playbook = Playbook::start().await;
     playbook.detect_other_signer(110).await;
 
-    let world = &mut playbook.0.world;
+    let world = &mut playbook.bakery.world;
     for id in 1..=3 {
         world.kill(id);
     }
@@ -55,18 +55,20 @@ async fn losing_the_side_files_neither_weakens_a_stop_nor_reopens_its_level_r49(
 
     playbook.succeeds(1, "key disable $KEY").await;
     playbook.attest_elsewhere(150, 0);
-    playbook.0.chain.facts().level = 200;
+    playbook.bakery.chain.facts().level = 200;
     playbook.is_refused(2, IMPORT, "reason is unknown").await;
 
-    playbook.0.chain.facts().fault = Fault::Restarts;
+    playbook.bakery.chain.facts().fault = Fault::Restarts;
     let output = playbook.succeeds(3, "key enable $KEY").await;
     assert!(output.contains("from level 111"), "{output}");
 }
 
 #[tokio::test]
 async fn a_companion_key_follows_its_own_consensus_key_r49() {
-    let playbook = Playbook(Bakery::start(Curve::Bls12_381, 100, "").await);
-    let chain = &playbook.0.chain;
+    let playbook = Playbook {
+        bakery: Bakery::start(Curve::Bls12_381, 100, "").await,
+    };
+    let chain = &playbook.bakery.chain;
     let [companion, unrelated] = [(); 2].map(|()| {
         SecretKey::generate(Curve::Bls12_381)
             .unwrap()
@@ -111,7 +113,7 @@ async fn a_companion_key_follows_its_own_consensus_key_r49() {
     chain.facts().level = 520;
     chain.stub(
         "consensus_key",
-        json!({ "active": { "pkh": playbook.0.hash } }),
+        json!({ "active": { "pkh": playbook.bakery.hash } }),
     );
     chain.stub("companion_key", json!({ "active": null }));
     playbook

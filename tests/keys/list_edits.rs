@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::redundant_bakers::Baker;
+use crate::support::baker::Baker;
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, level_round, quorate};
 
 const CURVE: Curve = Curve::Ed25519;

@@ -1,118 +1,8 @@
 //! R49: repeating a command neither lifts a safety stop nor reopens another signer's levels.
 
-use std::fs;
-
-use serde_json::json;
-use status::Status;
 use test_kit::octez_node::Fault;
-use test_kit::wait_for;
-use tezos::{Curve, Kind};
 
-use crate::status::chain_monitor::bakery::Bakery;
-use crate::support::world::{CHAIN, Outcome, PATIENCE, attestation, level_round};
-
-pub(crate) const APPLY: &str = "key apply $FILE";
-pub(crate) const MIGRATE: &str = "key enroll $KEY --watermarks $CHAIN=99/0";
-
-/// A cluster that has taken a key over at level 100, and a script's view of it.
-pub(crate) struct Playbook(pub(crate) Bakery);
-
-impl Playbook {
-    pub(crate) async fn start() -> Self {
-        let playbook = Self(Bakery::start(Curve::Ed25519, 100, "").await);
-        playbook.declare("");
-
-        // A gapless migration starts while the old signer's last attestation is in the head.
-        playbook.attest_elsewhere(99, 0);
-        playbook.succeeds(1, MIGRATE).await;
-        playbook.0.bake(100, Kind::ALL).await;
-        playbook
-    }
-
-    /// Writes the keys file, with these additional settings.
-    pub(crate) fn declare(&self, settings: &str) {
-        let key = &self.0.key;
-        let text = format!("[[key]]\npublic_key = '{key}'\nchains.{CHAIN} = 99\n{settings}");
-        fs::write(self.0.world.dir().join("keys.toml"), text).unwrap();
-    }
-
-    /// Advances the chain to the block that contains another signer's attestation.
-    pub(crate) fn attest_elsewhere(&self, level: u32, round: u32) {
-        let metadata = json!({ "consensus_key": self.0.hash, "delegate": self.0.hash });
-        let content = json!({ "kind": "attestation", "round": round, "metadata": metadata });
-        let path = format!("blocks/{}/operations/0", level + 1);
-        self.0.chain.stub(&path, json!([{ "contents": [content] }]));
-        self.0.chain.facts().level = level + 1;
-    }
-
-    pub(crate) async fn detect_other_signer(&self, level: u32) {
-        self.0.wait_for_mempool_polls().await;
-        self.0.other_signs(level);
-        self.wait_for_alarm(true).await;
-        self.wait_for_watermarks(level).await;
-    }
-
-    pub(crate) async fn wait_for_watermarks(&self, level: u32) {
-        let are_there = || async {
-            let watermarks = self.0.policy().await.watermarks;
-            watermarks
-                .iter()
-                .all(|watermark| watermark.level.get() == level)
-        };
-        wait_for("the watermarks", PATIENCE, are_there)
-            .await
-            .unwrap();
-    }
-
-    pub(crate) async fn wait_for_alarm(&self, is_raised: bool) {
-        let is_expected = |status: &Status| {
-            let key = status.keys.first();
-            key.is_some_and(|key| key.other_signer.is_some() == is_raised)
-        };
-        for id in 1..=3 {
-            self.0.status(id, is_expected).await;
-        }
-    }
-
-    pub(crate) fn arguments(&self, command: &str) -> Vec<String> {
-        let file = self.0.world.dir().join("keys.toml");
-        let expand = |word: &str| {
-            word.replace("$KEY", &self.0.hash)
-                .replace("$CHAIN", &CHAIN.to_string())
-                .replace("$HEAD", &self.0.chain.head())
-                .replace("$FILE", file.to_str().unwrap())
-        };
-        command.split(' ').chain(["--yes"]).map(expand).collect()
-    }
-
-    async fn run(&self, id: u64, command: &str) -> (bool, String) {
-        let arguments = self.arguments(command);
-        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
-        self.0.world.run_command(id, &arguments).await
-    }
-
-    pub(crate) async fn succeeds(&self, id: u64, command: &str) -> String {
-        let (succeeded, output) = self.run(id, command).await;
-        assert!(succeeded, "{command}: {output}");
-        output
-    }
-
-    /// Checks that a command fails with `reason`, and leaves the key as it was.
-    pub(crate) async fn is_refused(&self, id: u64, command: &str, reason: &str) {
-        let before = self.0.policy().await;
-        let (succeeded, output) = self.run(id, command).await;
-        assert!(!succeeded && output.contains(reason), "{command}: {output}");
-        assert_eq!(self.0.policy().await, before, "{command}");
-    }
-
-    pub(crate) async fn attest(&self, level: u32) -> Outcome {
-        let message = attestation(&self.0.key, level_round(level, 0), 0);
-        self.0
-            .world
-            .sign_with_retry(&[1], &self.0.key, &message)
-            .await
-    }
-}
+use crate::support::playbook::{APPLY, MIGRATE, Playbook};
 
 #[tokio::test]
 async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49() {
@@ -131,7 +21,7 @@ async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49()
         .await;
     playbook.declare("enabled = false");
     playbook.succeeds(3, APPLY).await;
-    playbook.0.restart_all().await;
+    playbook.bakery.restart_all().await;
 
     playbook.declare("enabled = true");
     for command in [APPLY, MIGRATE, "key enroll $KEY --watermarks $CHAIN=110"] {
@@ -150,7 +40,7 @@ async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49()
         .await;
 
     // The other signer's level stays closed after the alarm, even without an octez-node.
-    playbook.0.chain.facts().fault = Fault::Restarts;
+    playbook.bakery.chain.facts().fault = Fault::Restarts;
     let output = playbook.succeeds(2, "key enable $KEY").await;
     assert!(output.contains("from level 111"), "{output}");
     playbook.attest(110).await.conflict();
@@ -165,7 +55,7 @@ async fn provisioning_does_not_lift_the_operators_stop_r49() {
         .is_refused(1, "key enroll $KEY --head $HEAD", "--override-stop")
         .await;
 
-    playbook.0.chain.facts().fault = Fault::Restarts;
+    playbook.bakery.chain.facts().fault = Fault::Restarts;
     for command in [APPLY, MIGRATE, "key enroll $KEY --chain $CHAIN=500"] {
         playbook.is_refused(3, command, "--override-stop").await;
     }
@@ -185,11 +75,11 @@ async fn apply_enables_only_a_key_that_it_disabled_itself_r49() {
     playbook
         .succeeds(2, "key edit $KEY --operation unstake")
         .await;
-    playbook.0.restart_all().await;
+    playbook.bakery.restart_all().await;
 
     playbook.declare("");
     playbook.succeeds(3, APPLY).await;
-    assert!(playbook.0.policy().await.enabled);
+    assert!(playbook.bakery.policy().await.enabled);
 
     // A repeated import is no handover, so it doesn't wait for the cluster's own attestation to
     // age.
@@ -220,7 +110,7 @@ async fn a_key_returns_only_with_the_final_watermarks_of_a_stopped_signer_r49() 
 
     // These watermarks are up to date, but the next block shows that their signer is still running.
     // Until then, the command keeps reading the head's operations.
-    let chain = &playbook.0.chain;
+    let chain = &playbook.bakery.chain;
     let keep_signing = async {
         chain.wait_for_requests("0", 3).await;
         playbook.attest_elsewhere(151, 0);
@@ -278,9 +168,9 @@ async fn closing_levels_far_above_the_head_needs_its_own_option_r49() {
     playbook.is_refused(1, raise, "is at level 100,").await;
 
     // The head counts even if the local clock disagrees with it.
-    playbook.0.chain.facts().fault = Fault::Stuck;
+    playbook.bakery.chain.facts().fault = Fault::Stuck;
     playbook.is_refused(1, raise, "about 15 years").await;
-    playbook.0.chain.facts().fault = Fault::None;
+    playbook.bakery.chain.facts().fault = Fault::None;
 
     // A first level can be corrected, but removing its chain would make it permanent.
     playbook
@@ -315,7 +205,7 @@ async fn outdated_watermarks_are_refused_long_after_their_signer_has_paused_r49(
     for level in 110..=140 {
         playbook.attest_elsewhere(level, 0);
     }
-    playbook.0.chain.facts().level = 500;
+    playbook.bakery.chain.facts().level = 500;
 
     let stale = "key enroll $KEY --watermarks $CHAIN=115/0";
     playbook.is_refused(1, stale, "sign that level again").await;

@@ -6,7 +6,7 @@ use std::path::Path;
 use tezos::Curve;
 use tokio::process::Command;
 
-use crate::keys::migrate::{block_header, start_octez_node};
+use crate::support::head_server::{block_header, start_octez_node};
 use crate::support::manual::{confirmed, shell_blocks};
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{World, attestation, level_round, quorate, sign_with_retry};

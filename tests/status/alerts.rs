@@ -16,8 +16,9 @@ use tezos::Curve;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
-use crate::keys::redundant_bakers::{Baker, wait_for_page};
 use crate::status::outages;
+use crate::support::baker::Baker;
+use crate::support::ops_port::wait_for_page;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, directory, level_round};
 
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");

@@ -1,6 +1,5 @@
 //! R24: the chain monitor disables a key when another signer uses it, and never otherwise.
 
-pub(crate) mod bakery;
 mod headline;
 mod look_back;
 mod losses;
@@ -19,10 +18,10 @@ use test_kit::octez_node::{Fault, MockOctezNode};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
-use self::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation};
-use crate::cluster::power::wait_for_metric;
-use crate::status::commands::check_json;
+use crate::support::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation};
 use crate::support::new_node::{NewNode, configure};
+use crate::support::ops_port::wait_for_metric;
+use crate::support::piped::check_json;
 use crate::support::world::{CHAIN, PATIENCE, level_round};
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
+use crate::support::piped::{check_json, command, piped};
 use crate::support::world::{PATIENCE, World, attestation, level_round, quorate};
 
 const COLUMNS: usize = 80;
@@ -33,28 +34,6 @@ async fn healthy_cluster() -> World {
         .signature();
     wait_for_status(&world, "✓").await;
     world
-}
-
-/// Prepares a command whose environment permits color, regardless of the test runner's own.
-fn command(program: &str) -> Command {
-    let mut command = Command::new(program);
-    command
-        .env("TERM", "xterm")
-        .env_remove("NO_COLOR")
-        .env_remove("CLICOLOR")
-        .env_remove("CLICOLOR_FORCE")
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    command
-}
-
-fn piped(world: &World, id: u64, arguments: &str) -> Command {
-    let mut command = command(quorate());
-    command
-        .args(arguments.split(' '))
-        .arg("--config")
-        .arg(world.node(id).config());
-    command
 }
 
 fn on_terminal(world: &World, id: u64, arguments: &str) -> Command {
@@ -90,17 +69,6 @@ async fn wait_for_status(world: &World, text: &str) -> String {
         }
     };
     wait_for(text, PATIENCE, poll).await.unwrap()
-}
-
-/// Returns the output of `quorate check --json`, after verifying that the exit code agrees with it.
-pub(crate) async fn check_json(world: &World, id: u64) -> Result<Value, String> {
-    let output = piped(world, id, "check --json").output().await.unwrap();
-    let json: Value =
-        serde_json::from_slice(&output.stdout).map_err(|error| format!("{error}: {output:?}"))?;
-
-    let expected = if json["ok"] == true { 0 } else { 1 };
-    assert_eq!(output.status.code(), Some(expected), "{json}");
-    Ok(json)
 }
 
 #[track_caller]

@@ -6,9 +6,10 @@ use std::path::Path;
 use cli::dev::ports::Ports;
 use cli::dev::process::NodeProcess;
 use client::{Client, Options};
+use status::{NodeReport, Status};
 use test_kit::wait_for;
 
-use crate::support::world::{PATIENCE, print_log, quorate};
+use crate::support::world::{PATIENCE, World, print_log, quorate};
 
 pub(crate) struct NewNode {
     pub(crate) process: NodeProcess,
@@ -86,4 +87,20 @@ impl Drop for NewNode {
             print_log(&self.process);
         }
     }
+}
+
+/// Creates a new node with the keys of `world`, which will join its cluster.
+pub(crate) async fn new_node(world: &World, id: u64) -> NewNode {
+    let status = match world.cluster.status(1).await {
+        Ok(status) => status,
+        Err(_) => world.cluster.status(2).await.unwrap(),
+    };
+    let keys = world.node(1).data_dir().join("keys");
+    NewNode::start(id, world.dir(), &keys, &members(&status)).await
+}
+
+/// Returns the members in the format that `quorate init --join` expects.
+pub(crate) fn members(status: &Status) -> Vec<String> {
+    let member = |node: &NodeReport| format!("{}#{}", node.address, node.fingerprint);
+    status.nodes.iter().map(member).collect()
 }

@@ -1,9 +1,10 @@
-//! Enforces the layers of `cli` and `node`, and keeps I/O out of the pure crates.
+//! Enforces the layers of `cli` and `node`, keeps the test suites apart, and keeps I/O out of the
+//! pure crates.
 
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::source::{Module, ModulePath, modules, root};
+use crate::source::{Module, ModulePath, end_to_end_modules, modules, root};
 
 /// A top-level module can import only those after it.
 const CLI_LAYERS: [&str; 10] = [
@@ -94,10 +95,9 @@ fn imports(module: &Module) -> Vec<ModulePath> {
 }
 
 /// Returns the imports between sibling modules. A folder imports whatever its files do.
-fn dependencies(directory: &str) -> BTreeSet<(String, String)> {
-    let modules = modules(directory);
+fn dependencies(modules: &[Module]) -> BTreeSet<(String, String)> {
     let mut dependencies = BTreeSet::new();
-    for module in &modules {
+    for module in modules {
         for import in imports(module) {
             let common = module
                 .path
@@ -127,7 +127,7 @@ fn a_layer_imports_only_those_below_it() {
                 "{path:?} has no place in the layers of {directory}"
             );
         }
-        for (from, to) in dependencies(directory) {
+        for (from, to) in dependencies(&modules(directory)) {
             assert!(
                 place(&from) <= place(&to),
                 "{from} imports {to}, which is above it in {directory}"
@@ -138,16 +138,27 @@ fn a_layer_imports_only_those_below_it() {
 
 #[test]
 fn no_command_imports_another() {
-    for (from, to) in dependencies("cli") {
+    for (from, to) in dependencies(&modules("cli")) {
         let is_command = to.starts_with("commands::") && !to.starts_with("commands::shared");
         assert!(!is_command, "{from} imports {to}");
     }
 }
 
 #[test]
+fn no_test_suite_imports_another() {
+    for (from, to) in dependencies(&end_to_end_modules()) {
+        let is_within_suite = to.contains("::");
+        assert!(
+            is_within_suite || to == "support",
+            "{from} imports {to}; move what they share to tests/support"
+        );
+    }
+}
+
+#[test]
 fn the_cli_has_no_import_cycles() {
     // Prune the ends of every chain of imports, until only cycles remain.
-    let mut remaining = dependencies("cli");
+    let mut remaining = dependencies(&modules("cli"));
     loop {
         let before = remaining.clone();
         remaining.retain(|(from, to)| {

@@ -46,6 +46,18 @@ pub(crate) fn modules(directory: &str) -> Vec<Module> {
     modules
 }
 
+/// Returns the modules of the end-to-end tests, without the other crates in their directory.
+pub(crate) fn end_to_end_modules() -> Vec<Module> {
+    let dir = root().join("tests");
+    let main = fs::read_to_string(dir.join("main.rs")).unwrap();
+    let is_declared = |name: &String| main.contains(&format!("\nmod {name};"));
+
+    let mut modules = Vec::new();
+    read_modules(&dir, &[], &mut modules);
+    modules.retain(|module| module.path.first().is_some_and(is_declared));
+    modules
+}
+
 fn read_modules(dir: &Path, parent: &[String], modules: &mut Vec<Module>) {
     for entry in fs::read_dir(dir).unwrap() {
         let file = entry.unwrap().path();

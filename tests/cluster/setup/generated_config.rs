@@ -8,7 +8,7 @@ use tezos::sanitize::shell_quote;
 
 use super::connect::{CONNECT, start_balancer, wait_until};
 use super::site::{Site, UNATTENDED_SETUP};
-use crate::compatibility::builds::release_build;
+use crate::support::builds::release_build;
 
 const FOLLOW: &str = "connect --follow >follow.log 2>&1 &";
 const LEVEL: u32 = 8_012_371;

@@ -8,7 +8,7 @@ use status::{NodeReport, Status};
 use tokio::time::sleep;
 
 use super::*;
-use crate::cluster::damage::flip;
+use crate::support::damage::flip;
 use crate::support::world::{plan, sign_with_retry};
 
 /// Long enough for HAProxy to drop a node that fails its health checks.

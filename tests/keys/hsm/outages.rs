@@ -7,7 +7,7 @@ use shim_faults::{FaultAction, FaultRule};
 use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::cluster::power::wait_for_metric;
+use crate::support::ops_port::wait_for_metric;
 use crate::support::raw;
 use crate::support::shimmed::Shimmed;
 use crate::support::world::{CURVES, Outcome, PATIENCE, attestation};

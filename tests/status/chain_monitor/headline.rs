@@ -8,7 +8,7 @@ use status::text::Screen;
 use status::{Code, Outlook, Overview, Status};
 use tezos::{ChainId, Curve, Kind};
 
-use super::bakery::Bakery;
+use crate::support::bakery::Bakery;
 use crate::support::world::{CHAIN, level_round};
 
 const UNKNOWN_PROTOCOL: &str = "PtVersai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY";

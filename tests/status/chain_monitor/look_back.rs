@@ -8,10 +8,10 @@ use test_kit::octez_node::Fault;
 use test_kit::wait_for;
 use tezos::{Curve, Kind, Level};
 
-use super::bakery::Bakery;
-use crate::cluster::power::wait_for_metric;
-use crate::keys::redundant_bakers::Baker;
-use crate::keys::safety_stops::{APPLY, MIGRATE, Playbook};
+use crate::support::baker::Baker;
+use crate::support::bakery::Bakery;
+use crate::support::ops_port::wait_for_metric;
+use crate::support::playbook::{APPLY, MIGRATE, Playbook};
 use crate::support::world::{CHAIN, PATIENCE, attestation, level_round, sign_with_retry};
 
 /// The last path segment of a request for a block's consensus operations.
@@ -19,8 +19,10 @@ const BLOCK_RPC: &str = "0";
 
 /// Returns a cluster whose last attestation was at level 100.
 async fn signing_cluster(curve: Curve) -> Playbook {
-    let playbook = Playbook(Bakery::start(curve, 100, "").await);
-    let Playbook(bakery) = &playbook;
+    let playbook = Playbook {
+        bakery: Bakery::start(curve, 100, "").await,
+    };
+    let bakery = &playbook.bakery;
     // With a known delegate, nothing but the look-back reads blocks.
     bakery.chain.facts().baker = Some((bakery.key.hash(), bakery.key.hash()));
     bakery.chain.facts().has_empty_blocks = true;
@@ -45,7 +47,7 @@ fn set_block(bakery: &Bakery, level: u32, content: &Value) {
 
 /// Moves the chain to `level`, and attests it once the nodes have noticed the jump.
 async fn resume(playbook: &Playbook, level: u32) {
-    let Playbook(bakery) = playbook;
+    let bakery = &playbook.bakery;
     bakery.chain.facts().level = level;
     let head = format!("quorate_chain_head_level {level}");
     for id in 1..=3 {
@@ -73,7 +75,7 @@ async fn wait_for_first_level(bakery: &Bakery, id: u64, level: u32) {
 
 /// Resumes at `level`, and checks that the leader reads this many blocks and keeps signing.
 async fn assert_loses_nothing(playbook: &Playbook, level: u32, blocks: u64) {
-    let Playbook(bakery) = playbook;
+    let bakery = &playbook.bakery;
     let generation = bakery.policy().await.generation;
     let term = async || bakery.status(1, |_| true).await.term;
     let first_term = term().await;
@@ -99,10 +101,10 @@ async fn assert_loses_nothing(playbook: &Playbook, level: u32, blocks: u64) {
 async fn a_cluster_that_returns_beside_another_signer_disables_its_key_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
     attest_elsewhere(&playbook, 101..=399);
-    playbook.0.restart_all().await;
+    playbook.bakery.restart_all().await;
     resume(&playbook, 400).await;
 
-    let Playbook(bakery) = &playbook;
+    let bakery = &playbook.bakery;
     wait_for_first_level(bakery, 1, 430).await;
     let refusal = playbook.attest(401).await.conflict();
     assert!(refusal.contains("at level 430"), "{refusal}");
@@ -122,20 +124,20 @@ async fn a_cluster_that_returns_beside_another_signer_disables_its_key_r24() {
     // The next leader starts no second period, and still finds the proof.
     let generation = bakery.policy().await.generation;
     let leader = bakery.world.leader().await;
-    playbook.0.world.kill(leader);
-    playbook.0.world.start(leader);
-    playbook.0.world.ready().await;
-    playbook.0.wait_for_mempool_polls().await;
-    assert_eq!(playbook.0.policy().await.generation, generation);
+    playbook.bakery.world.kill(leader);
+    playbook.bakery.world.start(leader);
+    playbook.bakery.world.ready().await;
+    playbook.bakery.wait_for_mempool_polls().await;
+    assert_eq!(playbook.bakery.policy().await.generation, generation);
 
     playbook.detect_other_signer(404).await;
-    assert!(!playbook.0.policy().await.enabled);
+    assert!(!playbook.bakery.policy().await.enabled);
 }
 
 #[tokio::test]
 async fn an_aggregate_after_a_lost_uplink_pauses_the_key_but_never_disables_it_r24() {
     let playbook = signing_cluster(Curve::Bls12_381).await;
-    let Playbook(bakery) = &playbook;
+    let bakery = &playbook.bakery;
     let aggregate = json!({
         "kind": "attestations_aggregate",
         "consensus_content": { "level": 120, "round": 0 },
@@ -155,7 +157,7 @@ async fn an_aggregate_after_a_lost_uplink_pauses_the_key_but_never_disables_it_r
 #[tokio::test]
 async fn a_key_pauses_again_for_as_long_as_the_blocks_show_another_signer_r24() {
     let playbook = signing_cluster(Curve::Ed25519).await;
-    let Playbook(bakery) = &playbook;
+    let bakery = &playbook.bakery;
     attest_elsewhere(&playbook, 390..=470);
 
     for level in [400, 430, 460] {
@@ -173,10 +175,10 @@ async fn a_key_pauses_again_for_as_long_as_the_blocks_show_another_signer_r24() 
 #[tokio::test]
 async fn a_lookup_delays_no_request_and_survives_a_failed_leader_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
-    playbook.0.chain.facts().fault = Fault::Hangs;
+    playbook.bakery.chain.facts().fault = Fault::Hangs;
     attest_elsewhere(&playbook, 140..=149);
 
-    let Playbook(bakery) = &mut playbook;
+    let bakery = &mut playbook.bakery;
     for level in 150..=152 {
         bakery.bake(level, Kind::ALL).await;
     }
@@ -192,16 +194,16 @@ async fn a_lookup_delays_no_request_and_survives_a_failed_leader_r24() {
 #[tokio::test]
 async fn a_failed_lookup_is_retried_even_after_another_power_cut_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
-    playbook.0.chain.facts().unstubbed_status = Some(404);
+    playbook.bakery.chain.facts().unstubbed_status = Some(404);
     resume(&playbook, 150).await;
-    playbook.0.chain.wait_for_requests(BLOCK_RPC, 30).await;
-    playbook.0.bake(151, Kind::ALL).await;
+    playbook.bakery.chain.wait_for_requests(BLOCK_RPC, 30).await;
+    playbook.bakery.bake(151, Kind::ALL).await;
 
-    playbook.0.restart_all().await;
+    playbook.bakery.restart_all().await;
     playbook.succeeds(1, "key edit $KEY --ballot yay").await;
     // Octez-node is still catching up, and serves only this one block.
     playbook.attest_elsewhere(145, 0);
-    wait_for_first_level(&playbook.0, 1, 181).await;
+    wait_for_first_level(&playbook.bakery, 1, 181).await;
 }
 
 #[tokio::test]
@@ -211,10 +213,10 @@ async fn outages_rare_rights_and_a_handover_lose_no_level_r24() {
     assert_loses_nothing(&playbook, 101, 0).await;
 
     // After an outage, a reproposed block contains our own preattestation.
-    playbook.0.restart_all().await;
-    let metadata = json!({ "consensus_key": playbook.0.hash });
+    playbook.bakery.restart_all().await;
+    let metadata = json!({ "consensus_key": playbook.bakery.hash });
     set_block(
-        &playbook.0,
+        &playbook.bakery,
         400,
         &json!({ "kind": "preattestation", "metadata": metadata }),
     );
@@ -227,7 +229,7 @@ async fn outages_rare_rights_and_a_handover_lose_no_level_r24() {
 
     playbook.succeeds(1, "key disable $KEY").await;
     attest_elsewhere(&playbook, 452..=600);
-    playbook.0.chain.facts().level = 611;
+    playbook.bakery.chain.facts().level = 611;
     playbook
         .succeeds(1, "key enroll $KEY --watermarks $CHAIN=600")
         .await;
@@ -244,7 +246,7 @@ async fn outages_rare_rights_and_a_handover_lose_no_level_r24() {
 #[tokio::test]
 async fn redundant_bakers_lose_no_level_when_they_return_at_different_times_r24() {
     let playbook = signing_cluster(Curve::Ed25519).await;
-    let Playbook(bakery) = &playbook;
+    let bakery = &playbook.bakery;
     let [first, second] = Baker::pair_for(&bakery.world, &bakery.key);
     Baker::authorize(&bakery.world, &[&first, &second]).await;
 
@@ -272,11 +274,11 @@ async fn redundant_bakers_lose_no_level_when_they_return_at_different_times_r24(
 async fn a_recovered_cluster_loses_no_level_to_its_predecessors_attestations_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
     // A recovery refuses to start beside a recent attestation.
-    playbook.0.chain.stub("blocks/100/operations/0", "[]");
-    let new = super::recover(&mut playbook.0).await;
+    playbook.bakery.chain.stub("blocks/100/operations/0", "[]");
+    let new = super::recover(&mut playbook.bakery).await;
     attest_elsewhere(&playbook, 101..=200);
 
-    let Playbook(bakery) = &playbook;
+    let bakery = &playbook.bakery;
     let blocks_read = bakery.chain.requests(BLOCK_RPC);
     for level in [201, 202] {
         bakery.chain.wait_for_requests("header", 3).await;

@@ -9,8 +9,8 @@ use test_kit::octez_node::{CYCLE, Fault};
 use test_kit::wait_for;
 use tezos::{Curve, Kind, SecretKey};
 
-use super::bakery::Bakery;
-use crate::cluster::power::wait_for_metric;
+use crate::support::bakery::Bakery;
+use crate::support::ops_port::wait_for_metric;
 use crate::support::world::{CHAIN, PATIENCE, attestation, level_round};
 
 const PAGE: &str = include_str!("../../../docs/incidents/missed-level.md");

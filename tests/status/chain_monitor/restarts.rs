@@ -9,7 +9,7 @@ use test_kit::octez_node::MockOctezNode;
 use tezos::{Curve, Kind, PublicKey, PublicKeyHash, SecretKey};
 use tokio::time::sleep;
 
-use super::bakery::{Bakery, monitoring_plan, store_keys};
+use crate::support::bakery::{Bakery, monitoring_plan, store_keys};
 use crate::support::raw;
 use crate::support::world::{CHAIN, World, attestation, level_round};
 

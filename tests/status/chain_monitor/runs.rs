@@ -16,7 +16,7 @@ use test_kit::octez_node::MockOctezNode;
 use tezos::{Curve, Kind, SecretKey};
 use tokio::time::{Instant, interval, sleep};
 
-use super::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation, store_keys};
+use crate::support::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation, store_keys};
 use crate::support::world::{CHAIN, CURVES, World, plan};
 
 /// The variable that sets the number of runs. If set, the poll interval is five sixths of a level,

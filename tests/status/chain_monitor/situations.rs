@@ -16,8 +16,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::bakery::Bakery;
-use crate::status::commands::check_json;
+use crate::support::bakery::Bakery;
+use crate::support::piped::check_json;
 use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, level_round, post};
 

@@ -7,8 +7,8 @@ use test_kit::octez_node::{CYCLE, DEFAULT_ACCESS_LIST, Fault};
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
-use super::bakery::Bakery;
-use crate::cluster::power::wait_for_metric;
+use crate::support::bakery::Bakery;
+use crate::support::ops_port::wait_for_metric;
 use crate::support::world::{CHAIN, World, attestation, level_round};
 
 const DELEGATE: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
