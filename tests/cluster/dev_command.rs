@@ -308,7 +308,10 @@ async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
         .stdin(Stdio::piped());
     let mut running = DevProcess::spawn(&mut terminal);
 
-    let status = running.suggestion("Or run");
+    // Without `--watch`, the status would scroll the nodes off a small terminal.
+    let watch = running.suggestion("Or run");
+    assert!(watch.contains(" status --watch "), "{watch}");
+    let status = watch.replace(" --watch", "");
     let kill = running.suggestion("Kill the leader");
     let drill = running.suggestion("Rehearse");
     let curl = running.suggestion("Sign an attestation");

@@ -220,7 +220,7 @@ pub(super) async fn print_experiments(cluster: &Cluster) -> Result<()> {
          another terminal:",
     );
     suggest("1. Watch the status page", &follower.ops_url());
-    suggest("   Or run", &command_on(follower, "status"));
+    suggest("   Or run", &command_on(follower, "status --watch"));
     suggest(
         "2. Kill the leader",
         &format!("kill -9 {}", leader.pid().unwrap_or_default()),
@@ -230,6 +230,10 @@ pub(super) async fn print_experiments(cluster: &Cluster) -> Result<()> {
         RESTART_DELAY.as_secs()
     ));
     suggest("3. Rehearse a failure", &command_on(follower, "drill"));
+    explain(
+        "   A level can wait 2.5 seconds here, because this baker has no load balancer to notice \
+         the pause.",
+    );
 
     output::line("");
     suggest(
@@ -279,7 +283,7 @@ pub(super) fn print_closing_note() {
 
 fn print_further_reading() {
     // The demo usually runs from a checkout, where the manual isn't installed.
-    explain("To install Quorate or migrate from another signer, start with README.md");
+    explain("To install Quorate, follow the installation guide in docs/start/install.md");
 }
 
 /// An attestation that the cluster has signed at round 0.
