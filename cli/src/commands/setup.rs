@@ -26,11 +26,10 @@ Examples:
 /// Set up the first node, or change a node's settings
 ///
 /// On a new machine, this writes node.toml, and starts the node and its scheduled backups. It
-/// offers to create new keys for your baker, which needs no downtime. Otherwise, it imports the
-/// current keys or connects to their HSM or hardware signer, and enrolls them once your old signer
-/// has stopped. It then prints a join command for two more machines, and sends them the keys after
-/// you confirm. Create a cluster on one machine only: two clusters with the same key can double
-/// sign.
+/// offers to create new keys for your baker. Otherwise, it imports the current keys or connects to
+/// their HSM or hardware signer, and enrolls them once your old signer has stopped. It then prints
+/// a join command for two more machines, and sends them the keys after you confirm. Create a
+/// cluster on one machine only: two clusters with the same key can double sign.
 ///
 /// You can interrupt setup and run it again. It starts the node if it is stopped, completes any
 /// unfinished steps, and offers to send keys to the nodes that lack them.

@@ -55,6 +55,7 @@ async fn parse_and_test(text: &str) -> Result<Option<HeartbeatUrl>> {
     let url = parse(text)?;
     if let Some(url) = &url {
         test(url).await?;
+        prompt::remark("Expect one alert if your key is not enrolled within five minutes.");
     }
     Ok(url)
 }
@@ -75,8 +76,7 @@ async fn test(url: &HeartbeatUrl) -> Result<()> {
         .map_err(ExitError::failed)?;
 
     prompt::remark(&format!(
-        "Sent a test ping to {url}. Your check should now be green.\n\
-         Expect one alert if your key is not enrolled within five minutes."
+        "Sent a test ping to {url}. Your check should now be green."
     ));
     Ok(())
 }
