@@ -7,7 +7,7 @@ mod error;
 pub mod mount;
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, DirEntry, File, OpenOptions},
     io::{self, Read as _, Write as _},
     os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
@@ -148,11 +148,17 @@ pub fn remove(path: &Path) -> Result<(), FileError> {
     }
 }
 
+/// Returns the entries of a directory, in no particular order.
+pub fn list(dir: &Path) -> Result<Vec<DirEntry>, FileError> {
+    fs::read_dir(dir)
+        .and_then(Iterator::collect)
+        .map_err(FileError::at(dir))
+}
+
 /// Copies the files in `from` to the new directory `to`, without syncing them.
 pub fn copy_files(from: &Path, to: &Path) -> Result<(), FileError> {
     fs::create_dir(to).map_err(FileError::at(to))?;
-    for entry in fs::read_dir(from).map_err(FileError::at(from))? {
-        let entry = entry.map_err(FileError::at(from))?;
+    for entry in list(from)? {
         let copy = to.join(entry.file_name());
         fs::copy(entry.path(), &copy).map_err(FileError::at(&copy))?;
     }

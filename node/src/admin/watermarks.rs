@@ -1,7 +1,7 @@
 //! Exports the high watermarks of all keys, as a backup or for migration to another signer.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use raft_store::data_dir::PeerRecords;
@@ -208,8 +208,7 @@ impl WatermarkExport {
     /// Deletes all but the newest backups of this kind that came from the same source.
     pub fn prune(&self, dir: &Path, kind: BackupKind, keep: usize) -> Result<(), FileError> {
         let mut backups = Vec::new();
-        for entry in fs::read_dir(dir).map_err(FileError::at(dir))? {
-            let entry = entry.map_err(FileError::at(dir))?;
+        for entry in disk::list(dir)? {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with(&self.prefix()) && BackupKind::of_file(&name) == Some(kind) {
                 backups.push(dir.join(name));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use hsm::parent::Ceremony;
 use hsm::{HsmError, SealingMechanism};
-use raft_store::disk;
+use raft_store::disk::FileError;
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash, SecretKey};
 
@@ -18,6 +18,7 @@ use super::error::{check_file_name, damaged, newer_format};
 use super::private_file::{self, GROUP_OR_OTHER_ACCESS};
 use crate::exit::ExitError;
 use crate::input;
+use crate::json_file;
 
 /// A generous limit, since a sealed file is 500 to 1,000 bytes long.
 const FILE_BYTES_MAX: usize = 4_096;
@@ -129,11 +130,9 @@ impl Sealed {
     }
 
     /// Writes the file atomically and returns its path. The process exits if the fsync fails.
-    pub fn write(&self, dir: &Path) -> std::io::Result<PathBuf> {
+    pub fn write(&self, dir: &Path) -> Result<PathBuf, FileError> {
         let path = path(dir, &self.public_key.hash());
-        let mut text = serde_json::to_vec_pretty(self)?;
-        text.push(b'\n');
-        disk::write_atomically(&path, &[&text])?;
+        json_file::write(&path, self)?;
         Ok(path)
     }
 }
@@ -205,7 +204,7 @@ mod tests {
             (&path, String::new()),
             (&other, text.clone()),
         ] {
-            disk::write_atomically(path, &[text.as_bytes()]).unwrap();
+            raft_store::disk::write_atomically(path, &[text.as_bytes()]).unwrap();
             let error = Sealed::read(path).unwrap_err();
             assert_eq!(error.exit, Exit::Damaged, "{text}: {error}");
         }

@@ -27,7 +27,8 @@ pub fn die_with_parent() -> io::Result<()> {
     };
 
     // SIGKILL can't be caught or ignored.
-    set_parent_process_death_signal(Some(ProcessSignal::KILL))?;
+    set_parent_process_death_signal(Some(ProcessSignal::KILL))
+        .map_err(|error| io::Error::other(format!("cannot follow the parent process: {error}")))?;
 
     // No signal will arrive if the parent had already exited before that call.
     match getppid() {

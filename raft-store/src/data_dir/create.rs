@@ -4,8 +4,8 @@
 //! path of the rollback guard's optional copy on another volume.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use rules::NodeId;
 use rules::member::Fingerprint;
@@ -73,7 +73,7 @@ impl DataDir {
         let _locked = Directory::lock(path)?;
         archive_node(path)?;
 
-        for entry in fs::read_dir(path)?.flatten() {
+        for entry in disk::list(path)? {
             let name = entry.file_name();
             if name.to_string_lossy().starts_with(ARCHIVE_PREFIX) {
                 disk::remove(&entry.path())?;
@@ -129,7 +129,7 @@ impl DataDir {
         write_initial_files(files, key, cluster)?;
         disk::sync_ancestors(path)?;
 
-        fs::remove_file(path.join(CREATING))?;
+        disk::remove(&path.join(CREATING))?;
         disk::sync_dir(path)?;
         Ok(fingerprint)
     }

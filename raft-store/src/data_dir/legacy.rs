@@ -9,8 +9,8 @@
 //! 3. The staged files are moved into place. An interrupted attempt resumes from here.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use rules::NodeId;
 use rules::member::Fingerprint;
@@ -22,7 +22,7 @@ use super::files::Files;
 use super::guard_check::{check_guard, read_guards};
 use super::layout::{CONVERTING, DATABASE, GUARD, IDENTITY, LEGACY_GUARD, PEERS, SNAPSHOT};
 use crate::codec::{self, forms::Form};
-use crate::disk::{self, FileError};
+use crate::disk::{self};
 use crate::hello::Boot;
 use crate::identity::{ClusterBinding, ClusterState, Identity, NodeKey};
 use crate::state_machine;
@@ -163,8 +163,7 @@ fn move_rejected_pins(path: &Path) -> io::Result<()> {
     if disk::exists(&old_pins)? {
         let new_pins = path.join(REJECTED_PINS);
         disk::create_dir(&new_pins)?;
-        for entry in fs::read_dir(&old_pins)? {
-            let entry = entry?;
+        for entry in disk::list(&old_pins)? {
             disk::rename(&entry.path(), &new_pins.join(entry.file_name()))?;
         }
     }
@@ -172,8 +171,8 @@ fn move_rejected_pins(path: &Path) -> io::Result<()> {
 }
 
 fn sync_files_in(dir: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(dir).map_err(FileError::at(dir))? {
-        disk::sync_file(&entry?.path())?;
+    for entry in disk::list(dir)? {
+        disk::sync_file(&entry.path())?;
     }
     Ok(())
 }

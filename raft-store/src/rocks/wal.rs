@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::disk::FileError;
+use crate::disk::{self, FileError};
 
 const BLOCK_LEN: usize = 32 << 10;
 const HEADER_LEN: usize = 7;
@@ -101,8 +101,8 @@ pub(super) fn read_all(dir: &Path) -> io::Result<Vec<Wal>> {
 /// Returns the paths of all write-ahead logs in a directory, starting with the oldest.
 pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut logs = Vec::new();
-    for entry in fs::read_dir(dir).map_err(FileError::at(dir))? {
-        let path = entry?.path();
+    for entry in disk::list(dir)? {
+        let path = entry.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let number = name.strip_suffix(".log").map(str::parse::<u64>);
         if let Some(Ok(number)) = number {

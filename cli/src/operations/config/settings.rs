@@ -63,7 +63,13 @@ impl InitialConfig<'_> {
             .recursive(true)
             .mode(0o755)
             .create(&config_dir)
-            .map_err(FileError::at(&config_dir))?;
+            .map_err(|error| {
+                ExitError::io(format!(
+                    "cannot create {}: {}",
+                    config_dir.display(),
+                    input::with_advice(&error)
+                ))
+            })?;
 
         // An existing password may still protect the key files of an earlier node.
         if !password_file.exists() {
