@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use rules::names::Address;
 use tezos::PublicKeyHash;
 
-use crate::local::network::{is_own, look_up, private_addresses};
+use crate::local::network::{is_own, look_up_blocking, private_addresses};
 use crate::local::wallets::{Alias, SigningMethod};
 
 /// The default address, which is also octez-signer's.
@@ -94,7 +94,8 @@ impl Frontend {
         key.parse().ok()
     }
 
-    /// Returns whether a URL without a trailing slash leads to this load balancer.
+    /// Returns whether a URL without a trailing slash leads to this load balancer. If it has the
+    /// right port and an unfamiliar host name, this waits for a lookup, which has a deadline.
     pub(crate) fn is_at(&self, url: &str) -> bool {
         url == self.url || self.listens_at(url)
     }
@@ -111,7 +112,7 @@ impl Frontend {
             return false;
         }
         HOST_NAMES.contains(&address.host())
-            || look_up(address.to_string())
+            || look_up_blocking(&address)
                 .into_iter()
                 .any(|target| self.accepts(target))
     }

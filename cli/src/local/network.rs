@@ -1,39 +1,39 @@
 //! Finds and classifies IP addresses, above all this machine's own.
 
 use std::fs;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::sync::mpsc;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::thread;
-use std::time::Duration;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
+use node::peers::resolver::Resolver;
 use reqwest::Url;
 
 /// `IFA_F_TEMPORARY`, among the flags in `/proc/net/if_inet6`.
 const TEMPORARY_FLAG: u32 = 0x01;
 
-/// Long enough for the system's resolver to give up on one name server, and to ask the next.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
-
-/// Resolves `HOST:PORT`, blocking for up to [`LOOKUP_TIMEOUT`]. A failure yields no addresses.
-pub(crate) fn look_up(address: String) -> Vec<SocketAddr> {
-    // The system's resolver can't be canceled, so a lookup that hangs is left to its thread.
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        let addresses = address.to_socket_addrs().unwrap_or_default();
-        sender.send(addresses.collect()).ok();
-    });
-    receiver.recv_timeout(LOOKUP_TIMEOUT).unwrap_or_default()
+/// Resolves `HOST:PORT` within the [`Resolver`]'s deadline. A failure yields no addresses.
+pub(crate) async fn look_up(address: &str) -> Vec<SocketAddr> {
+    let Ok(resolver) = Resolver::shared(address) else {
+        return Vec::new();
+    };
+    resolver.resolve().await.unwrap_or_default()
 }
 
 /// [Looks up](look_up) the host of a URL.
-pub(crate) fn look_up_url(url: &Url) -> Vec<SocketAddr> {
+pub(crate) async fn look_up_url(url: &Url) -> Vec<SocketAddr> {
     let Some(host) = url.host_str() else {
         return Vec::new();
     };
     let port = url.port_or_known_default().unwrap_or_default();
-    look_up(format!("{host}:{port}"))
+    look_up(&format!("{host}:{port}")).await
+}
+
+/// Like [`look_up`], but blocks until the name has been resolved for the first time.
+pub(crate) fn look_up_blocking(address: &str) -> Vec<SocketAddr> {
+    // The caller is usually inside a runtime, and a thread can't enter a second one.
+    let lookup = || Some(super::runtime().ok()?.block_on(look_up(address)));
+    thread::scope(|scope| scope.spawn(lookup).join().ok()?).unwrap_or_default()
 }
 
 /// Returns whether an address is known to belong to this machine.

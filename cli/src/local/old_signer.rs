@@ -186,10 +186,7 @@ async fn probe_addresses<'a>(
 
     let mut detected_signers = Vec::new();
     for address in candidates {
-        let owner = listeners
-            .iter()
-            .find(|(known, _)| known.is_reached_at(&address))
-            .map(|(_, signer)| *signer);
+        let owner = owner_of(&address, &listeners).await;
         let is_named = named.contains(&address);
         // One signer can have several addresses, and one finding for it is enough.
         if !is_named && owner.is_some_and(|signer| is_detected(&detected_signers, signer)) {
@@ -212,6 +209,19 @@ async fn probe_addresses<'a>(
         }
     }
     detected_signers
+}
+
+/// Finds the signer whose listener an address leads to.
+async fn owner_of<'a>(
+    address: &OldSigner,
+    listeners: &[(OldSigner, &'a Program)],
+) -> Option<&'a Program> {
+    for (listener, signer) in listeners {
+        if listener.is_reached_at(address).await {
+            return Some(signer);
+        }
+    }
+    None
 }
 
 fn has_listed_keys(signer: &Program) -> bool {

@@ -14,7 +14,6 @@ use reqwest::{StatusCode, Url};
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::local::network;
@@ -58,6 +57,8 @@ impl FromStr for OldSigner {
         }
         let url = match base.split_once("://").unwrap_or(("tcp", base)) {
             ("http" | "https", _) => base.parse().ok(),
+            // What remains of `remote://KEY` names no host.
+            ("tcp", "remote:/") => None,
             ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
             _ => None,
         };
@@ -90,7 +91,7 @@ pub(super) enum Probe {
 impl OldSigner {
     /// Returns whether `other` leads to this local listener. The hosts can differ, because the
     /// local machine goes by several names.
-    pub(super) fn is_reached_at(&self, other: &Self) -> bool {
+    pub(super) async fn is_reached_at(&self, other: &Self) -> bool {
         if self == other {
             return true;
         }
@@ -102,6 +103,7 @@ impl OldSigner {
         }
 
         network::look_up_url(other)
+            .await
             .iter()
             .any(|address| address.ip().is_loopback() || network::is_own(address.ip()))
     }
@@ -120,9 +122,7 @@ impl OldSigner {
     pub(crate) async fn is_down(&self) -> bool {
         match self {
             Self::Port(url) => {
-                let url = url.clone();
-                let lookup = spawn_blocking(move || network::look_up_url(&url));
-                for address in lookup.await.unwrap_or_default() {
+                for address in network::look_up_url(url).await {
                     if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                         return false;
                     }
@@ -303,13 +303,14 @@ mod tests {
         for uri in [
             "ledger://a-b-c-d/ed25519/0h/0h".to_owned(),
             format!("remote:{NO_KEY}"),
+            format!("remote://{NO_KEY}"),
         ] {
             assert!(uri.parse::<OldSigner>().is_err(), "{uri}");
         }
     }
 
-    #[test]
-    fn remote_address_does_not_match_a_local_signer_on_the_same_port() {
+    #[tokio::test]
+    async fn remote_address_does_not_match_a_local_signer_on_the_same_port() {
         let local: OldSigner = "0.0.0.0:6732".parse().unwrap();
         for (text, expected) in [
             ("127.0.0.1:6732", true),
@@ -319,7 +320,7 @@ mod tests {
             ("203.0.113.9:6732", false),
         ] {
             let address = text.parse().unwrap();
-            assert_eq!(local.is_reached_at(&address), expected, "{text}");
+            assert_eq!(local.is_reached_at(&address).await, expected, "{text}");
         }
     }
 }

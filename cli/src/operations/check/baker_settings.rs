@@ -32,7 +32,7 @@ pub(super) async fn check(report: &mut Report, client: &WalletClient<'_>, fronte
         .any(|baker| !client.keys_in_default_signer(baker).is_empty());
     if !is_needed {
         for settings in client.settings() {
-            report.extend(remote_signer_elsewhere(&settings, frontend, severity));
+            report.extend(remote_signer_elsewhere(&settings, frontend, severity).await);
         }
     }
 
@@ -58,7 +58,7 @@ fn note_unprobed_signer(report: &mut Report, client: &WalletClient<'_>, baker: &
     }
 }
 
-fn remote_signer_elsewhere(
+async fn remote_signer_elsewhere(
     settings: &Settings,
     frontend: &Frontend,
     severity: Severity,
@@ -68,7 +68,7 @@ fn remote_signer_elsewhere(
     let url = Url::parse(&signer.url).ok()?;
     let host = url.host_str()?;
 
-    let addresses = look_up_url(&url);
+    let addresses = look_up_url(&url).await;
     let is_local = addresses.iter().any(|address| is_own(address.ip()));
     if is_local || frontend.is_at(signer.url.trim_end_matches('/')) {
         return None;

@@ -10,11 +10,10 @@ use node::facts::{Roster, RosterNode};
 use rules::names::Address;
 use status::Severity;
 use status::phrasing::join_with_and;
-use tokio::net::lookup_host;
 
 use super::finding::{Finding, LocalCode};
 use crate::baker_host::addresses::try_ports;
-use crate::local::network::address_towards;
+use crate::local::network::{address_towards, look_up};
 
 #[derive(Default)]
 pub(crate) struct Reachability<'a> {
@@ -98,7 +97,7 @@ impl<'a> Reachability<'a> {
 
 /// Returns the rule that lets this host reach a node.
 pub(crate) async fn firewall_rule(signer: &Address, ops_port: u16) -> String {
-    let mut targets = lookup_host(&**signer).await.into_iter().flatten();
+    let mut targets = look_up(signer).await.into_iter();
     let source = match targets.find_map(address_towards) {
         Some(address) => address.to_string(),
         None => "BAKER_HOST_IP".to_owned(),

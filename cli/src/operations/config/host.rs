@@ -34,7 +34,7 @@ impl HostOptions {
 
     /// Returns the address if the choice is obvious: the one given, the only private one, or the
     /// one that routes to the octez-node.
-    pub(crate) fn detect_address(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
+    pub(crate) async fn detect_address(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
         if self.address.is_some() {
             return self.address;
         }
@@ -45,14 +45,14 @@ impl HostOptions {
         }
 
         let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
-        let mut destinations = look_up_url(&url);
+        let mut destinations = look_up_url(&url).await;
         destinations.retain(|destination| is_private(destination.ip()));
         lasting_address_towards(destinations).filter(|address| candidates.contains(address))
     }
 
     /// Detects the address, or asks for it.
     pub(crate) async fn choose_address(&self, octez_node: Option<&OctezNode>) -> Result<IpAddr> {
-        if let Some(address) = self.detect_address(octez_node) {
+        if let Some(address) = self.detect_address(octez_node).await {
             return Ok(address);
         }
 

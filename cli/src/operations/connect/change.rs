@@ -31,8 +31,6 @@ pub(super) struct Change<'a> {
     pub(super) imports: Vec<AliasImport>,
     create_authorized_key: Option<ShellCommand>,
     pub(super) restarts_bakers: bool,
-    /// A running baker that couldn't start again after the imports, and the key that it would lack.
-    lacking_baker: Option<(&'a Program, String)>,
 }
 
 /// A wallet entry to create or overwrite.
@@ -77,20 +75,19 @@ impl<'a> Change<'a> {
             url,
             replaced,
             restarts_bakers: !imports.is_empty(),
-            lacking_baker: find_lacking_baker(client, &imports).await,
             imports,
             create_authorized_key,
         }
     }
 
     /// Also restarts the bakers without an import, unless that must be left to the operator.
-    pub(super) fn restart_if_safe(&mut self, signers: &[DetectedSigner<'_>]) {
+    pub(super) async fn restart_if_safe(&mut self, signers: &[DetectedSigner<'_>]) {
         let revives_signer = self
             .target
             .client
             .running_bakers()
             .any(|baker| restart_dependency_advice(baker, signers).is_some());
-        self.restarts_bakers |= !revives_signer && self.obstacle().is_none();
+        self.restarts_bakers |= !revives_signer && self.find_obstacle().await.is_none();
     }
 
     pub(super) fn replaces_entries(&self) -> bool {
@@ -131,7 +128,7 @@ impl<'a> Change<'a> {
     }
 
     /// Returns instructions for the operator if we can't safely make this change ourselves.
-    pub(super) fn manual_steps(&self, signers: &[DetectedSigner<'_>]) -> Option<Finding> {
+    pub(super) async fn manual_steps(&self, signers: &[DetectedSigner<'_>]) -> Option<Finding> {
         let client = self.target.client;
         // Without imports, no baker has to restart, so only creating a key can need the operator.
         let cannot_create_key =
@@ -171,7 +168,7 @@ impl<'a> Change<'a> {
         }
 
         // If nothing else is in the way, there are no manual steps.
-        let reason = self.obstacle()?;
+        let reason = self.find_obstacle().await?;
         let fix = format!(
             "{reason}\n\
              Run the following {}. Then restart the baker, and run `quorate check` on this host",
@@ -184,13 +181,13 @@ impl<'a> Change<'a> {
     }
 
     /// Explains why we can't edit the wallet, or can't stop and restart its bakers.
-    fn obstacle(&self) -> Option<String> {
+    async fn find_obstacle(&self) -> Option<String> {
         let client = self.target.client;
         if let Some(reason) = client.commands.unrunnable_reason {
             return Some(format!("{}.", capitalize(reason)));
         }
 
-        if let Some((baker, name)) = &self.lacking_baker {
+        if let Some((baker, name)) = find_lacking_baker(client, &self.imports).await {
             return Some(format!(
                 "The baker in {} would not start again, because its wallet lacks {name:?}. Check \
                  the signer of that key. If the key is retired and its signer is gone for good, \
@@ -227,6 +224,7 @@ impl<'a> Change<'a> {
     }
 }
 
+/// Finds a running baker that couldn't start again after the imports, and the key that it would lack.
 async fn find_lacking_baker<'a>(
     client: &WalletClient<'a>,
     imports: &[AliasImport],

@@ -72,12 +72,12 @@ impl Plan {
         for target in targets {
             let mut change = Change::new(target, frontend).await;
             if stale_wallets.contains(&target.client.wallet) {
-                change.restart_if_safe(signers);
+                change.restart_if_safe(signers).await;
             }
             if target.has_baker_on_other_host() {
                 plan.notes.push(format!("\n{}", redundant_bakers_advice()));
             }
-            match change.manual_steps(signers) {
+            match change.manual_steps(signers).await {
                 Some(steps) => {
                     plan.manual_steps.push(steps);
                     baker_needs_manual_steps |= target.bakes;

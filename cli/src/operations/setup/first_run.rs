@@ -25,7 +25,7 @@ pub(super) struct Answers {
 pub(super) async fn configure(machine: &Machine, setup: &Setup) -> Result<Option<Answers>> {
     let detected = chain::find_octez_node(setup.add.octez_node.as_deref()).await?;
     if !prompt::has_terminal() {
-        check_unattended_options(setup, detected.as_ref())?;
+        check_unattended_options(setup, detected.as_ref()).await?;
     }
     output::paragraph(
         "Setting up the first of three nodes. Run this command on one machine only: it will print \
@@ -63,14 +63,14 @@ pub(super) async fn configure(machine: &Machine, setup: &Setup) -> Result<Option
 }
 
 /// Reports all the options that a script is missing at once, before anything is written.
-fn check_unattended_options(setup: &Setup, octez_node: Option<&OctezNode>) -> Result<()> {
+async fn check_unattended_options(setup: &Setup, octez_node: Option<&OctezNode>) -> Result<()> {
     let sources = &setup.add.sources;
     let has_only_disabled_keys =
         backups::read(&setup.backups).is_ok_and(|old| old.enabled().is_empty());
     let needs_secret = !setup.no_key && !has_only_disabled_keys;
 
     let mut missing = Vec::new();
-    if setup.host.detect_address(octez_node).is_none() {
+    if setup.host.detect_address(octez_node).await.is_none() {
         missing.push("--address IP");
     }
     if octez_node.is_none() {

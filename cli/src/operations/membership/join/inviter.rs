@@ -11,11 +11,10 @@ use node::peers::invitation::{
 use node::peers::probe::fetch_fingerprint;
 use node::peers::{join_protocol, resolver};
 use rules::names::{Address, PEERS_PORT};
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::Result;
-use crate::local::network::lasting_address_towards;
+use crate::local::network::{lasting_address_towards, look_up};
 use crate::ui::Progress;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,9 +50,7 @@ impl InviterClient {
     /// Returns the local address from which this machine reaches the inviter.
     pub(super) async fn source_ip(&self) -> Result<IpAddr> {
         let _progress = Progress::start("Contacting the cluster");
-        if let Ok(destinations) = lookup_host(&*self.address).await
-            && let Some(source) = lasting_address_towards(destinations.collect())
-        {
+        if let Some(source) = lasting_address_towards(look_up(&self.address).await) {
             return Ok(source);
         }
 
