@@ -11,8 +11,9 @@
 //! | Release the signature, committing it first if it is recorded  | `Released`         |
 //! | Write the audit event                                         | `Audited`          |
 //!
-//! Each step requires the value that the previous one produces, so none can be skipped. Any step
-//! can instead end the request with a `Rejection`, which is either a refusal or a failure.
+//! Each step requires the value that the previous one produces. A retry can enter halfway, with the
+//! `Released` of a recorded signature or of an earlier attempt that it takes over. Any step can
+//! instead end the request with a `Rejection`, which is either a refusal or a failure.
 //!
 //! **Invariant:** nothing in this module authorizes signing at a level and round. Permission comes
 //! only from a committed log entry, which the replica turns into a grant. Leadership merely
@@ -354,7 +355,8 @@ impl SignPath {
         }
     }
 
-    /// Evaluates a policy check, making sure that a refusal isn't based on stale state.
+    /// Obtains the rules' decision on a policy check, making sure that a refusal isn't based on stale
+    /// state. This fails only if no quorum confirms that.
     async fn check_policy(
         &self,
         check: impl FnOnce(&State) -> PolicyDecision + Clone + Send + 'static,
@@ -431,7 +433,7 @@ impl SignPath {
         // keystore, so this comes before the keystore check.
         let earlier_attempt = self.overdue.take_over(&allowed, &self.replica, context);
         if let Some(decision) = self.forwarder.while_leading(earlier_attempt).await? {
-            return self.audit_release(decision, context);
+            return self.conclude(decision, context);
         }
         if !is_threshold_key {
             self.signers.check_can_sign(key, message)?;
@@ -447,7 +449,7 @@ impl SignPath {
         let grant = match self.metrics.time_stage(Stage::Commit, commit).await? {
             GrantDecision::Grant(grant) => grant,
             GrantDecision::Replay(released) => {
-                return Ok(context.replay(&released, self.replica.auditor()));
+                return Ok(context.audit_replayed(&released, self.replica.auditor()));
             }
             // Disagreement between redundant bakers is normally harmless. With a threshold key,
             // however, one compromised node could get both requests signed, so report a conflict,
@@ -466,10 +468,13 @@ impl SignPath {
 
         let signing = Box::pin(self.sign_and_release(grant, threshold_request, context));
         let decision = self.overdue.run(signing, granted, context).await?;
-        self.audit_release(decision, context)
+        self.conclude(decision, context)
     }
 
     /// Uses a grant. A failure leaves its level and round reserved for the same message.
+    ///
+    /// The rules' decision stays a value, even if it is a refusal, because it may have to be handed
+    /// to a retry that has taken this attempt over.
     async fn sign_and_release(
         &self,
         grant: Grant,
@@ -512,15 +517,16 @@ impl SignPath {
         }
     }
 
-    /// The rules can still refuse to release a signature, for example if its key was just disabled.
-    fn audit_release(
+    /// Audits a released signature. The rules can still refuse to release one, for example if its key
+    /// was just disabled.
+    fn conclude(
         &self,
         decision: ReleaseDecision,
         context: &mut RequestContext<'_>,
     ) -> Result<Audited, Rejection> {
         match decision {
             ReleaseDecision::Released(released) => {
-                Ok(context.release(&released, self.replica.auditor()))
+                Ok(context.audit_released(&released, self.replica.auditor()))
             }
             ReleaseDecision::Refused(refusal) => Err(refusal.into()),
         }
@@ -546,7 +552,7 @@ impl SignPath {
 
         let signing = self.signers.sign_permit(context.request.key(), permit);
         let released = self.metrics.time_stage(Stage::Sign, signing).await?;
-        Ok(context.release(&released, self.replica.auditor()))
+        Ok(context.audit_released(&released, self.replica.auditor()))
     }
 
     /// Records `reply` as this node's final answer in the metrics and, if it is a refusal, in the

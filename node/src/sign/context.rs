@@ -33,7 +33,8 @@ pub(super) struct RequestContext<'request> {
     pub(super) is_settled_here: bool,
 }
 
-/// A released signature whose audit event has been emitted, so that it can leave the node.
+/// A released signature whose audit event has been emitted. It leaves the node unless that has
+/// retired in the meantime.
 #[derive(Debug)]
 pub(super) struct Audited {
     signature: Signature,
@@ -95,12 +96,12 @@ impl<'request> RequestContext<'request> {
     }
 
     /// Audits a newly released signature.
-    pub(super) fn release(&mut self, released: &Released, auditor: &Auditor) -> Audited {
+    pub(super) fn audit_released(&mut self, released: &Released, auditor: &Auditor) -> Audited {
         self.audit_signature(released, false, auditor)
     }
 
-    /// Like [`Self::release`], but for a signature that was recorded for an earlier request.
-    pub(super) fn replay(&mut self, released: &Released, auditor: &Auditor) -> Audited {
+    /// Like [`Self::audit_released`], but for a signature that was recorded for an earlier request.
+    pub(super) fn audit_replayed(&mut self, released: &Released, auditor: &Auditor) -> Audited {
         self.audit_signature(released, true, auditor)
     }
 

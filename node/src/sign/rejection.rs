@@ -5,7 +5,10 @@ use rules::command::Refusal;
 
 use crate::request::reply::Failed;
 
-/// Why a request gets no signature. The two cases stay distinct all the way to the baker (P4).
+/// Why a request gets no signature. The two cases get different replies (P4).
+///
+/// A refusal is sent as a failure only if the baker should try elsewhere, because a competing cluster
+/// serves the key or this node has retired.
 #[derive(Debug)]
 pub(super) enum Rejection {
     /// Quorate decided not to sign.

@@ -21,7 +21,8 @@ use crate::keys::share::{HeldShares, HeldSharesByKey, Share};
 use crate::keys::threshold_keys::ThresholdKeys;
 use crate::keys::{SignError, share_file};
 
-/// A keyring's shares, together with the trust state that they depend on.
+/// A view of a keyring's shares, together with the trust state that they depend on. It owns
+/// neither, because shares are loaded and reloaded along with the full keys.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareRing<'a> {
     keyring: &'a Keyring,
