@@ -20,3 +20,8 @@
 
     - name: Wait until the node is back
       ansible.builtin.import_tasks: fault-tolerance.yml
+
+    # The next node's check for fault tolerance would otherwise come too early to see it.
+    - name: Give a hung disk time to appear in the status
+      ansible.builtin.wait_for:
+        timeout: 10
