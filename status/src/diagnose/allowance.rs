@@ -36,10 +36,10 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
         )
     };
     Some(advisory(key, "dal", diagnosis).with_fix(
-        "Check that your DAL node is running and has peers, and that your baker is connected to \
-         it. A tz4 baker also needs its companion key. This problem clears within 45 minutes once \
-         slots are being attested again. If you have turned the DAL off on purpose, this warning \
-         ends by itself after two whole cycles.",
+        "Check that your DAL node is running and has peers, and that your baker is running and \
+         connected to it. A tz4 baker also needs its companion key. This problem clears within 45 \
+         minutes once slots are being attested again. If you have turned the DAL off on purpose, \
+         this warning ends by itself after two whole cycles.",
     ))
 }
 

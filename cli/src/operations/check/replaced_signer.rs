@@ -89,7 +89,9 @@ pub(super) async fn check_is_replaced(
             } else {
                 report.note(format!(
                     "Your baker needs its default remote signer for {key} at every start. We could \
-                     not confirm that this key is outside Quorate, so don't import it from there."
+                     not confirm that this key is outside Quorate, so don't import it from there. If it \
+                     is in Quorate, run `quorate connect`. Otherwise, keep that signer on, and check \
+                     again once every cluster responds."
                 ));
             }
             continue;
