@@ -293,7 +293,8 @@ impl OctezNode {
             // Octez picks its access list by listening address, so suggesting `0.0.0.0` would lock
             // out the local baker.
             Some(address) => format!(
-                "If it is running and this address is private, make it listen on both \
+                "Start it, or correct the address.\n\
+                 If it is running and this address is private, make it listen on both \
                  addresses:\n  --rpc-addr 127.0.0.1:{DEFAULT_PORT} --rpc-addr {address}\n\
                  Its firewall must allow connections from all Quorate nodes.\n\
                  At boot, it may start before that address exists, and then doesn't listen there. \

@@ -185,6 +185,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
     let mistakes = "
         Address of your octez-node: «10.0.0.11»
           Cannot reach octez-node at http://10.0.0.11:8732.
+          Start it, or correct the address.
           If it is running and this address is private, make it listen on both addresses:
             --rpc-addr 127.0.0.1:8732 --rpc-addr 10.0.0.11:8732
           Its firewall must allow connections from all Quorate nodes.

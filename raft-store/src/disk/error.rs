@@ -62,6 +62,9 @@ fn advice(dir: &Path, kind: io::ErrorKind) -> String {
             shell_quote(dir)
         ),
         io::ErrorKind::NotFound => "check that its disk is mounted".to_owned(),
+        io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
+            "move the file that is in the way, or choose another path".to_owned()
+        }
         io::ErrorKind::StorageFull => "free up space on this disk".to_owned(),
         io::ErrorKind::QuotaExceeded => "free up space or raise the disk quota".to_owned(),
         _ => "check `dmesg` for disk errors".to_owned(),
@@ -70,4 +73,19 @@ fn advice(dir: &Path, kind: io::ErrorKind) -> String {
 
 fn is_owned_by_current_user(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::disk;
+
+    #[test]
+    fn a_file_in_place_of_a_directory_is_not_blamed_on_the_disk() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for dir in [file.path(), &file.path().join("backups")] {
+            let error = disk::create_dir(dir).unwrap_err().to_string();
+            assert!(error.starts_with(&dir.display().to_string()), "{error}");
+            assert!(error.ends_with("choose another path"), "{error}");
+        }
+    }
 }

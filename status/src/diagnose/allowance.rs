@@ -16,9 +16,9 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
             consequence(attestations, "attestation", "")
         );
         let fix = format!(
-            "Check whether your baker or its octez-node keeps restarting or falling behind. To find \
-             the cause of each miss, see {}. This problem clears about half an hour after the \
-             misses stop.",
+            "Unless you have just repaired an outage, check whether your baker or its octez-node \
+             keeps restarting or falling behind. To find the cause of each miss, see {}. This \
+             problem clears about half an hour after the misses stop.",
             manual::page("missed-level")
         );
         return Some(advisory(key, "attestations", diagnosis).with_fix(fix));
@@ -72,7 +72,8 @@ fn consequence(allowance: Allowance, reward: &str, qualifier: &str) -> String {
         return format!("has lost this cycle's {reward} rewards");
     }
     format!(
-        "has used {qualifier}{}% of the misses that this cycle allows",
+        "has used {qualifier}{}% of the misses that this cycle allows. Its {reward} rewards are \
+         lost only if the cycle ends above 100%",
         allowance.used_percent
     )
 }
