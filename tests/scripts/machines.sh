@@ -56,8 +56,8 @@ boot() { # boot MACHINE
 			mkdir -p "$controller/$(name "$1")-$BASHPID"
 			echo $BASHPID >"$controller/$(name "$1")-$BASHPID/cgroup.procs"
 		done
-		# Podman configures its bridge through /proc/sys/net, which only affects this machine's network namespace.
-		[ "$way" != container ] || export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
+		# The manual's sysctl and Podman's bridge need /proc/sys/net, which only affects this machine's network namespace.
+		export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
 		exec systemd-nspawn --quiet --directory="$dir/$1" --machine="$(name "$1")" --register=no --keep-unit --boot \
 			--capability=CAP_NET_ADMIN --network-namespace-path="/run/netns/$(name "$1")" >"$dir/$1.log" 2>&1 </dev/null
 	) &
