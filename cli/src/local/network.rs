@@ -29,7 +29,7 @@ pub(crate) async fn look_up_url(url: &Url) -> Vec<SocketAddr> {
     look_up(&format!("{host}:{port}")).await
 }
 
-/// Like [`look_up`], but blocks until the name has been resolved for the first time.
+/// Like [`look_up`], but blocks. Once a name has been resolved, it returns at once.
 pub(crate) fn look_up_blocking(address: &str) -> Vec<SocketAddr> {
     // The caller is usually inside a runtime, and a thread can't enter a second one.
     let lookup = || Some(super::runtime().ok()?.block_on(look_up(address)));

@@ -33,8 +33,8 @@ pub(super) struct RequestContext<'request> {
     pub(super) is_settled_here: bool,
 }
 
-/// A released signature whose audit event has been emitted. It leaves the node unless that has
-/// retired in the meantime.
+/// A released signature whose audit event has been emitted. It is sent unless the node has retired
+/// in the meantime.
 #[derive(Debug)]
 pub(super) struct Audited {
     signature: Signature,

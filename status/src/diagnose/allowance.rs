@@ -73,7 +73,7 @@ fn consequence(allowance: Allowance, reward: &str, qualifier: &str) -> String {
     }
     format!(
         "has used {qualifier}{}% of the misses that this cycle allows. Its {reward} rewards are \
-         lost only if the cycle ends above 100%",
+         all or nothing, and are lost if the cycle ends above 100%",
         allowance.used_percent
     )
 }
