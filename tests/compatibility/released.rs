@@ -17,10 +17,12 @@ use rules::command::AUTHORIZED_KEYS_MAX;
 use rules::state::{CHAINS_MAX, KEYS_MAX};
 use rustix::process::Signal;
 use serde_json::Value;
+use status::Status;
 use test_kit::releases::releases;
 use test_kit::wait_for;
 use tezos::{Curve, SecretKey};
 
+use crate::support::bakery::Bakery;
 use crate::support::certificate::{DAY, TestCertificate, issue_certificate};
 use crate::support::piped::check_json;
 use crate::support::world::{CURVES, PATIENCE, World, attestation, level_round, plan};
@@ -52,6 +54,7 @@ async fn every_released_field_route_and_metric_exists_r34() {
     let mut found = collect_outputs(&world).await;
     found.extend(collect_optional_fields().await);
     found.extend(collect_enrollment().await);
+    found.extend(collect_allowance().await);
 
     for release in releases() {
         assert_compatible(&release, &found);
@@ -165,6 +168,25 @@ async fn collect_enrollment() -> Outputs {
     let mut found = Outputs::new();
     let command = "key enroll KEY --any-chain-from 0 --yes --json";
     collect_command(&world, command, &key.public_key().to_string(), &mut found).await;
+    found
+}
+
+/// Collects the fields and metrics of a cycle's allowance, which need a chain.
+async fn collect_allowance() -> Outputs {
+    let bakery = Bakery::attesting(100).await;
+    bakery.set_participation(300, 10);
+    let is_known = |status: &Status| {
+        status
+            .keys
+            .iter()
+            .any(|key| key.allowance.attestations.is_some())
+    };
+    bakery.status(1, is_known).await;
+
+    let mut found = Outputs::new();
+    collect_command(&bakery.world, "status --json", "", &mut found).await;
+    collect_metrics(&bakery.world, &mut found).await;
+    found.retain(|name, _| name.contains("allowance") || name.starts_with("quorate_reward_lost"));
     found
 }
 

@@ -6,6 +6,7 @@ use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
 use node::admin::KeyPolicyReport;
 use node::config::PasswordSource;
+use serde_json::json;
 use status::Status;
 use status::phrasing::capitalize;
 use test_kit::octez_node::MockOctezNode;
@@ -70,6 +71,36 @@ impl Bakery {
             secret,
             key,
         }
+    }
+
+    /// Starts a cluster whose key has attested its first level, and whose misses are being counted.
+    pub(crate) async fn attesting(level: u32) -> Self {
+        let bakery = Self::start(Curve::Ed25519, level, "").await;
+        let hash = bakery.key.hash();
+        bakery.chain.facts().baker = Some((hash, hash));
+        bakery.chain.facts().keys = Some((hash, None));
+        bakery
+            .enroll(&["--chain", &format!("{CHAIN}={level}")])
+            .await;
+
+        bakery.bake(level, &[Kind::Attestation]).await;
+        bakery
+            .status(1, |status| {
+                status.keys.iter().any(|key| key.missed.is_some())
+            })
+            .await;
+        bakery
+    }
+
+    /// Makes the chain report this many expected and missed attestation slots for the cycle.
+    pub(crate) fn set_participation(&self, expected: u32, missed_slots: u32) {
+        let participation = json!({
+            "expected_cycle_activity": expected,
+            "minimal_cycle_activity": expected * 2 / 3,
+            "missed_slots": missed_slots,
+            "missed_levels": 0,
+        });
+        self.chain.stub("participation", participation);
     }
 
     /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.

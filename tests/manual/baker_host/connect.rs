@@ -363,6 +363,7 @@ async fn octez_client_accepts_every_command_in_docs_and_messages() {
     let values = [
         ("WALLET", "$WALLET"),
         ("OCTEZ_NODE", "$ENDPOINT"),
+        ("SIGNER_URL/OLD_KEY", &local_entry("baker", &baker).2),
         ("URL/KEY", &local_entry("baker", &baker).2),
         ("{url}/{}", &local_entry("baker", &baker).2),
         ("ALIAS", "baker"),

@@ -113,7 +113,9 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     stop_signer(&host);
     restart_baker_with(&host, &format!("{old} {consensus} {companion}"));
     assert_eq!(host.attest(1), "555 quorate");
-    host.paste("quorate check");
+    let output = host.check();
+    assert!(output.contains("Connected:"), "{output}");
+    assert!(!output.contains("command line"), "{output}");
 
     // The same import would bypass the cluster once it has that key, even if only disabled.
     host.paste(&format!("{client} forget address old-{old} --force"));
@@ -125,7 +127,7 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     stop_signer(&host);
     host.paste(&format!(
         "quorate key import --file /var/lib/octez/signatory/main/secret_keys --name baker &&
-        quorate key enroll {old} --head $ENDPOINT --yes && quorate key disable {old}"
+        quorate key enroll {old} --head $ENDPOINT --yes && quorate key disable {old} --yes"
     ));
     start_signer(&host);
     assert_eq!(host.attest(1), "557 quorate");

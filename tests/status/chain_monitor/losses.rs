@@ -17,25 +17,6 @@ const PAGE: &str = include_str!("../../../docs/incidents/missed-level.md");
 const UNKNOWN_TYPE_OF_KEY: &str = "tz769g91UM9AiqgxMhrsAneuGFFa1PYswAU4";
 
 impl Bakery {
-    /// Starts a cluster whose key has attested its first level, and whose misses are being counted.
-    async fn attesting(level: u32) -> Self {
-        let bakery = Self::start(Curve::Ed25519, level, "").await;
-        let hash = bakery.key.hash();
-        bakery.chain.facts().baker = Some((hash, hash));
-        bakery.chain.facts().keys = Some((hash, None));
-        bakery
-            .enroll(&["--chain", &format!("{CHAIN}={level}")])
-            .await;
-
-        bakery.bake(level, &[Kind::Attestation]).await;
-        bakery
-            .status(1, |status| {
-                status.keys.iter().any(|key| key.missed.is_some())
-            })
-            .await;
-        bakery
-    }
-
     /// Advances the chain past these levels, without their attestations.
     fn miss(&self, levels: impl IntoIterator<Item = u32>) {
         let mut facts = self.chain.facts();
@@ -418,16 +399,6 @@ async fn bake_until_reported(bakery: &Bakery, text: &str, advance: impl Fn(u32))
     wait_for(text, PATIENCE * 3, bake).await.unwrap()
 }
 
-fn set_participation(bakery: &Bakery, expected: u32, missed_slots: u32) {
-    let participation = json!({
-        "expected_cycle_activity": expected,
-        "minimal_cycle_activity": expected * 2 / 3,
-        "missed_slots": missed_slots,
-        "missed_levels": 0,
-    });
-    bakery.chain.stub("participation", participation);
-}
-
 #[tokio::test]
 #[ignore = "in test-rest"]
 async fn a_dead_dal_node_is_reported_although_the_previous_cycle_is_unreadable_r55() {
@@ -476,12 +447,16 @@ async fn a_shrinking_allowance_is_shown_and_alerts_across_a_change_of_leader_r55
         .chain
         .stub("constants", json!({ "blocks_per_cycle": CYCLE }));
 
-    let miss_slots = |level| set_participation(&bakery, 3 * CYCLE, CYCLE / 4 + level);
+    let miss_slots = |level| bakery.set_participation(3 * CYCLE, CYCLE / 4 + level);
     let problem = bake_until_reported(&bakery, "keeps missing attestations", miss_slots).await;
     assert!(problem.severity == Severity::Soon && problem.is_advisory);
 
     // The next leader gets no reading of its own, so it keeps the verdict until that expires.
     bakery.chain.stub("participation", "<html>");
+    for id in 1..=3 {
+        let has_heard = |status: &Status| severity_of(status, Code::Missed).is_some();
+        bakery.status(id, has_heard).await;
+    }
     let leader = bakery.world.leader().await;
     bakery.world.kill(leader);
     let survivor = leader % 3 + 1;
@@ -494,15 +469,11 @@ async fn a_shrinking_allowance_is_shown_and_alerts_across_a_change_of_leader_r55
         bakery.status(survivor, is_expected).await;
     }
 
-    set_participation(&bakery, 3 * CYCLE, CYCLE + 1);
+    bakery.set_participation(3 * CYCLE, CYCLE + 1);
     let labels = format!(r#"{{key="{}",reward="attestations"}}"#, bakery.hash);
-    for metric in ["allowance_used_ratio", "reward_lost"] {
-        wait_for_metric(
-            &bakery.world,
-            survivor,
-            &format!("quorate_{metric}{labels} 1"),
-        )
-        .await;
+    for (metric, value) in [("allowance_used_ratio", "1.0"), ("reward_lost", "1")] {
+        let line = format!("quorate_{metric}{labels} {value}");
+        wait_for_metric(&bakery.world, survivor, &line).await;
     }
     let page = bakery.get(survivor, "/").await.body;
     assert!(page.contains("attestation rewards are lost"), "{page}");
@@ -520,7 +491,7 @@ async fn a_cycle_without_rights_replaces_the_alert_for_a_silent_baker_r55() {
         .chain
         .stub("constants", json!({ "blocks_per_cycle": CYCLE }));
     bakery.chain.facts().level = CYCLE + 10;
-    set_participation(&bakery, 0, 0);
+    bakery.set_participation(0, 0);
     bakery.wait_for_text("no rights in this cycle").await;
     let status = bakery.status(1, |_| true).await;
     assert_eq!(severity_of(&status, Code::Missed), Some(Severity::Soon));
@@ -528,7 +499,7 @@ async fn a_cycle_without_rights_replaces_the_alert_for_a_silent_baker_r55() {
 
     // The baker has missed nothing yet when its rights return.
     bakery.chain.facts().level = 2 * CYCLE + 10;
-    set_participation(&bakery, 1500, 0);
+    bakery.set_participation(1500, 0);
     let has_rights = |status: &Status| status.keys[0].allowance.attestations.is_some();
     let status = bakery.status(1, has_rights).await;
     assert_eq!(status.not_baking, None);
