@@ -8,7 +8,14 @@ import signer
 GENERIC_MAGIC_BYTE = 3
 # An operation's tag follows the magic byte and the branch.
 TAG_OFFSET = 33
-OPERATIONS = {6: "ballot", 17: "failing_noop", 108: "transaction", 110: "delegation", 114: "update_consensus_key", 115: "update_companion_key"}
+OPERATIONS = {
+    6: "ballot",
+    17: "failing_noop",
+    108: "transaction",
+    110: "delegation",
+    114: "update_consensus_key",
+    115: "update_companion_key",
+}
 
 
 def allowed_operations(config: Path) -> list[str]:
