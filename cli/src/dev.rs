@@ -66,6 +66,7 @@ pub(crate) fn run(options: &DevOptions) -> Result<()> {
             _ = signals.next() => {}
         }
         output::line("\nAll nodes have stopped.");
+        demo::print_further_reading();
         Ok(())
     })
 }

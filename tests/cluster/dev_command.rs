@@ -231,6 +231,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_stops_all_nodes() {
     running.wait_for_line("won't be restarted");
 
     kill_process(Pid::from_child(&running.process), Signal::INT).unwrap();
+    running.wait_for_line("installation guide");
     assert!(running.process.wait().unwrap().success());
     running.wait_for_nodes_to_exit().await;
 

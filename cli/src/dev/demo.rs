@@ -230,10 +230,8 @@ pub(super) async fn print_experiments(cluster: &Cluster) -> Result<()> {
         RESTART_DELAY.as_secs()
     ));
     suggest("3. Rehearse a failure", &command_on(follower, "drill"));
-    explain(
-        "   A level can wait 2.5 seconds here, because this baker has no load balancer to notice \
-         the pause.",
-    );
+    explain("   A level can wait 2.5 seconds here, because this baker has no load balancer.");
+    explain("   In an installation, the load balancer fails over in about 0.6 seconds.");
 
     output::line("");
     suggest(
@@ -281,7 +279,7 @@ pub(super) fn print_closing_note() {
     print_further_reading();
 }
 
-fn print_further_reading() {
+pub(super) fn print_further_reading() {
     // The demo usually runs from a checkout, where the manual isn't installed.
     explain("To install Quorate, follow the installation guide in docs/start/install.md");
 }
