@@ -33,6 +33,7 @@ const RELEASED: &[(&str, Templates)] = &[
     release!("0.9.0"),
     release!("0.10.0"),
     release!("0.11.0"),
+    release!("0.12.0"),
 ];
 
 pub(super) fn all() -> impl Iterator<Item = &'static Templates> {
