@@ -77,8 +77,8 @@ async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
 
     world.kill(1);
     let killed = Instant::now();
-    while killed.elapsed() < alive {
-        let message = attestation(&keys[0], world.next_level_round(), 0);
+    for level_round in rounds(1).take_while(|_| killed.elapsed() < alive) {
+        let message = attestation(&keys[0], level_round, 0);
         let signed = world.sign_with_retry(&[2, 3], &keys[0], &message).await;
         signed.signature();
     }
