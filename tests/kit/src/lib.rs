@@ -121,8 +121,8 @@ pub fn node_base_dir(wanted: &Path) -> &Path {
     wanted
 }
 
-/// Copies a directory recursively, creating `to` if necessary. Skips sockets and other special
-/// files.
+/// Copies a directory recursively with its permissions, creating `to` if necessary. Skips sockets
+/// and other special files.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -132,6 +132,38 @@ pub fn copy(from: &Path, to: &Path) {
             copy(&entry.path(), &target);
         } else if kind.is_file() {
             fs::copy(entry.path(), target).unwrap();
+        }
+    }
+
+    // The umask could make a key directory writable for the group, which a node refuses.
+    let permissions = fs::metadata(from).unwrap().permissions();
+    fs::set_permissions(to, permissions).unwrap();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_keeps_the_permissions_of_its_directories() {
+        let parent = tempfile::tempdir().unwrap();
+        let [original, copied] = ["original", "copied"].map(|name| parent.path().join(name));
+
+        // The modes differ, so no umask can produce both.
+        let modes = [("", 0o750), ("keys", 0o700)];
+        for (name, mode) in modes {
+            fs::create_dir(original.join(name)).unwrap();
+            fs::set_permissions(original.join(name), Permissions::from_mode(mode)).unwrap();
+        }
+
+        copy(&original, &copied);
+
+        for (name, mode) in modes {
+            let permissions = fs::metadata(copied.join(name)).unwrap().permissions();
+            assert_eq!(permissions.mode() & 0o777, mode, "{name:?}");
         }
     }
 }
