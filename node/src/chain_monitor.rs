@@ -5,15 +5,13 @@
 //!
 //! **Invariant:** nothing here authorizes a signature. Disabling a key and closing a level require a
 //! valid signature that this cluster can't have produced (see `rule`), from the mempool or from a
-//! competing cluster's announcement. The only other change to the replicated state is to raise a
-//! first level for an observation period (see `look_back`).
+//! competing cluster's announcement.
 
 mod activity;
 mod blocks;
 mod counting;
 mod dal;
 mod inactive;
-mod look_back;
 mod metrics;
 mod miss_log;
 mod misses;
@@ -24,12 +22,9 @@ mod stall;
 mod stopping;
 mod watching;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use status::SuspectedSigner;
-use tezos::PublicKeyHash;
 
 use crate::records::Records;
 pub(crate) use poll::REFRESH_MINUTES;
@@ -47,7 +42,6 @@ pub struct ChainMonitor {
 struct Shared {
     /// Why this node can't detect other signers, if it is the leader.
     unmonitored_reason: Mutex<Option<String>>,
-    suspected_signers: Mutex<BTreeMap<PublicKeyHash, SuspectedSigner>>,
     missed_attestations: metrics::MissCounter,
     missed_blocks: metrics::MissCounter,
 }
@@ -58,6 +52,10 @@ impl ChainMonitor {
             records,
             shared: Arc::default(),
         }
+    }
+
+    pub(crate) const fn records(&self) -> &Records {
+        &self.records
     }
 
     /// Returns why this node can't detect other signers, if it is the leader.

@@ -41,6 +41,7 @@ use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
 use crate::keys::Keyring;
 use crate::log_limiter::LogLimiter;
+use crate::look_back::LookBack;
 use crate::metrics::{Faults, Metrics};
 use crate::peers::peer_table::PeerState;
 use crate::peers::transport::{CallError, FailureKind};
@@ -55,6 +56,7 @@ pub(crate) struct Observer {
     metrics: Arc<Metrics>,
     faults: Faults,
     chain_monitor: ChainMonitor,
+    look_back: Option<Arc<LookBack>>,
     diagnostics: Mutex<diagnostics::DiagnosticsState>,
     /// The value of [`Facts::lasting`], which comes from earlier statuses.
     lasting: Mutex<BTreeSet<Topic>>,
@@ -71,7 +73,7 @@ impl Observer {
         metrics: Arc<Metrics>,
         faults: Faults,
         chain_monitor: ChainMonitor,
-        records: Records,
+        look_back: Option<Arc<LookBack>>,
     ) -> Arc<Self> {
         let diagnostics =
             diagnostics::DiagnosticsState::load(&config.data_dir, cluster.data_dir().fingerprint());
@@ -82,8 +84,9 @@ impl Observer {
             keyring,
             metrics,
             faults,
+            records: chain_monitor.records().clone(),
             chain_monitor,
-            records,
+            look_back,
             remembered: Mutex::new(RememberedNodes::load(&config.data_dir)),
             lasting: Mutex::default(),
             file_check_lock: Arc::default(),

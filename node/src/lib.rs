@@ -21,6 +21,7 @@ pub mod input;
 pub mod json_file;
 pub mod keys;
 mod log_limiter;
+pub mod look_back;
 pub mod metrics;
 pub mod octez_node;
 pub mod ops;

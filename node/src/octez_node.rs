@@ -158,9 +158,9 @@ impl OctezNode {
         (Some(head.level), self.check_synced().await.and(age))
     }
 
-    /// Checks that the node is on the expected chain, even if it's still catching up.
-    pub(crate) async fn check_chain(&self) -> Result<(), OctezError> {
-        self.header_on_chain().await.map(drop)
+    /// Returns the head's level if the node is on the expected chain, even if it's still catching up.
+    pub(crate) async fn unconfirmed_head(&self) -> Result<Level, OctezError> {
+        Ok(self.header_on_chain().await?.level)
     }
 
     /// Returns the head, provided that the node says that it's synced to the expected chain.

@@ -243,7 +243,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         admin::complete_invitations(Arc::clone(&admin)),
     );
     tasks.spawn("backup", admin::back_up_changes(Arc::clone(&admin)));
-    let head = components.watch_chain(&tasks);
+    let chain = components.watch_chain(&tasks);
     components.watch_problems(&tasks);
 
     tasks.spawn(
@@ -257,7 +257,7 @@ async fn run(config: Config, resources: Resources) -> Result<(), ExitError> {
         api: config.signer,
         times: config.times,
         metrics: Arc::clone(metrics),
-        head,
+        chain,
         records: exchange.records(),
     };
     // Without its signer API, a node would look ready and serve nobody.

@@ -46,7 +46,7 @@ use rules::mutant::{self, Mutant};
 use rules::policy::{self, AllowedConsensus, AllowedNonConsensus, PolicyDecision};
 use rules::state::{EnrolledKey, State};
 use status::Reason;
-use tezos::message::SignableMessage;
+use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{Curve, PublicKeyHash};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -64,9 +64,18 @@ use crate::cluster::{Cluster, StateCheck};
 use crate::config::{Limits, Times};
 use crate::hello::announcement::LastSigned;
 use crate::keys::Keyring;
+use crate::look_back::{LookBack, Verdict};
 use crate::metrics::{Metrics, RequestRoute, Stage};
 use crate::request::reply::{Failed, Reply};
 use crate::request::{ClientAddress, SignRequest, SignerRequest};
+
+/// What the chain can have against a request. The default has nothing, as on a node without an
+/// octez-node.
+#[derive(Debug, Default)]
+pub struct ChainChecks {
+    pub head: ChainHead,
+    pub look_back: Option<Arc<LookBack>>,
+}
 
 /// Serves signing requests, both from this node's clients and from its peers.
 #[derive(Debug)]
@@ -83,7 +92,7 @@ pub struct SignPath {
     forwarder: Forwarder,
     overdue: OverdueAttempts,
     metrics: Arc<Metrics>,
-    head: ChainHead,
+    chain: ChainChecks,
 }
 
 impl SignPath {
@@ -96,7 +105,7 @@ impl SignPath {
         times: &Times,
         limits: &Limits,
         metrics: Arc<Metrics>,
-        head: ChainHead,
+        chain: ChainChecks,
     ) -> Arc<Self> {
         // From here on, the keyring won't use shares that were made for other nodes.
         keyring.set_node(replica.node_id());
@@ -112,7 +121,7 @@ impl SignPath {
             keyring,
             admission: Admission::new(limits.in_flight_max, limits.in_flight_per_key_max),
             metrics,
-            head,
+            chain,
         });
 
         path.cluster.set_key_holder(Arc::<Self>::clone(&path));
@@ -331,7 +340,7 @@ impl SignPath {
             SignerRequest::Sign(request) => {
                 let request = decode(request)?;
                 context.set_message(&request.message);
-                let head = self.head.clone();
+                let head = self.chain.head.clone();
                 let check = move |state: &State| {
                     head.restrict(policy::allow(state, &request), state.keys.get(&request.key))
                 };
@@ -410,8 +419,8 @@ impl SignPath {
     /// Signs a block, preattestation or attestation, after committing its high watermark.
     ///
     /// The commit reserves the level and round for good, so the checks that the replicated rules
-    /// can't make come first: competing clusters, a threshold key's authentication and the
-    /// keystore.
+    /// can't make come first: competing clusters, a threshold key's authentication, the keystore and
+    /// the look-back.
     async fn sign_consensus(
         &self,
         allowed: AllowedConsensus,
@@ -438,6 +447,7 @@ impl SignPath {
         if !is_threshold_key {
             self.signers.check_can_sign(key, message)?;
         }
+        self.wait_for_look_back(key, message, context).await?;
 
         // Commit the watermark. This is the step that prevents double signing.
         let mode = self.signers.proposed_mode(&key);
@@ -469,6 +479,28 @@ impl SignPath {
         let signing = Box::pin(self.sign_and_release(grant, threshold_request, context));
         let decision = self.overdue.run(signing, granted, context).await?;
         self.conclude(decision, context)
+    }
+
+    /// Withholds a block that follows a gap, unless the chain shows that no other signer filled it.
+    async fn wait_for_look_back(
+        &self,
+        key: PublicKeyHash,
+        message: &ConsensusMessage,
+        context: &RequestContext<'_>,
+    ) -> Result<(), Failed> {
+        let Some(look_back) = &self.chain.look_back else {
+            return Ok(());
+        };
+
+        let check = Box::pin(look_back.check(&self.replica, key, message, context.deadline));
+        match self.forwarder.while_leading(check).await? {
+            Verdict::Proceed => Ok(()),
+            Verdict::Withhold(obstacle) => Err(Failed::withheld_block(
+                key,
+                self.replica.node_id(),
+                &obstacle,
+            )),
+        }
     }
 
     /// Uses a grant. A failure leaves its level and round reserved for the same message.

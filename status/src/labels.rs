@@ -88,6 +88,7 @@ labels! {
         BakerNotReady = "baker_not_ready",
         Certificate = "certificate",
         UnknownMessage = "unknown_message",
+        BlocksWithheld = "blocks_withheld",
         Refused = "refused",
         BakerSilent = "baker_silent",
         Conflict = "conflict",

@@ -39,8 +39,8 @@ pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};
 pub use migration::{KeyHistory, OwnKey, Phase};
 pub use node_diagnostics::{
-    Attribution, DrillHistory, Fault, NodeDiagnostics, OpenInvitation, RejectedRequest,
-    RejectionStats, SigningLatency, SuspectedSigner,
+    Attribution, DrillHistory, Fault, LookBackObstacle, NodeDiagnostics, OpenInvitation,
+    RejectedRequest, RejectionStats, SigningLatency, SuspectedSigner, WITHHELD_BLOCK_MARKER,
 };
 pub use overview::Overview;
 pub use page::page;

@@ -17,6 +17,10 @@ use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
 use crate::Reason;
 use crate::phrasing::duration;
 
+/// How the reply to a block that the look-back withheld begins its reason. That tells it from a
+/// keystore's failure, which has the same [`Reason`].
+pub const WITHHELD_BLOCK_MARKER: &str = "this block is withheld because it follows a gap";
+
 /// A node's diagnostics. Versions up to 0.6.0 send only the first two fields.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
@@ -87,13 +91,23 @@ pub struct NodeDiagnostics {
     pub suspected_signers: BTreeMap<PublicKeyHash, SuspectedSigner>,
 }
 
-/// Why the chain monitor has [started an observation period](rules::change::look_back).
+/// Why the leader has [started an observation period](rules::change::look_back).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct SuspectedSigner {
     /// A level that the key has attested according to the chain, but not in this cluster.
     pub attested_level: Level,
     /// The level at which the period ends.
     pub first_level: Level,
+}
+
+/// What keeps the [look-back](rules::change::look_back) from clearing a key's blocks.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LookBackObstacle {
+    /// The blocks can't be read.
+    OctezNode { error: String },
+    /// They show another signer, but the key isn't paused.
+    OtherSigner { attested_level: Level },
 }
 
 /// An invitation whose join command can still be used.
@@ -136,6 +150,11 @@ pub enum Fault {
     StaleGuard { error: String },
     /// A background task has panicked, and stays off until the node restarts.
     CrashedTask { name: String },
+    /// This node is the leader, and signs no block with `key`.
+    BlocksWithheld {
+        key: PublicKeyHash,
+        obstacle: LookBackObstacle,
+    },
     /// A fault that only a newer version knows.
     #[serde(other)]
     Other,
@@ -216,6 +235,10 @@ impl NodeDiagnostics {
 }
 
 impl RejectionStats {
+    pub fn is_withheld_block(&self) -> bool {
+        self.last.reason == Reason::CannotSign && self.last.text.contains(WITHHELD_BLOCK_MARKER)
+    }
+
     /// Returns whether these could be the requests of a baker that can't authenticate. The policy
     /// checks a message before its authentication, so junk is refused for other reasons.
     pub const fn may_be_lockout(&self) -> bool {
@@ -275,9 +298,25 @@ impl fmt::Display for Fault {
                 "a copy of the rollback guard is not being updated: {error}"
             ),
             Self::CrashedTask { name } => write!(out, "the {name} task has crashed"),
+            Self::BlocksWithheld { key, obstacle } => {
+                write!(out, "blocks for {key} are withheld after a gap: {obstacle}")
+            }
             Self::AddressGone => out.write_str("the machine has a new address"),
             Self::Other => out
                 .write_str("a newer version reports an unknown problem; run `quorate check` there"),
+        }
+    }
+}
+
+impl fmt::Display for LookBackObstacle {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OctezNode { error } => {
+                write!(out, "the leader cannot look for another signer: {error}")
+            }
+            Self::OtherSigner { attested_level } => {
+                write!(out, "another signer attested level {attested_level}")
+            }
         }
     }
 }

@@ -9,14 +9,16 @@ use std::time::{Duration, Instant};
 use cli::dev::message::consensus;
 use futures_util::future::join_all;
 use rustix::process::Signal;
+use serde_json::json;
 use status::Code;
 use test_kit::device::{DeviceFault, JUMP_MAX, Model};
+use test_kit::octez_node::MockOctezNode;
 use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
 use self::fixture::{DeviceCluster, LONG_ELECTION_TIMEOUTS, LONG_TIMEOUTS};
 use crate::support::raw;
-use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation, quoted};
+use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation, level_round, quoted};
 
 /// The first byte of an operation. Nodes also send operations to check that a device works.
 const OPERATION_MAGIC_BYTE: u8 = 3;
@@ -507,4 +509,42 @@ async fn check_fails_if_others_can_reach_the_signer() {
         !succeeded && first_problem.is_some_and(|line| line.contains(&expected)),
         "{output}"
     );
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn levels_that_a_locked_device_never_signed_are_a_gap_r24() {
+    let chain = MockOctezNode::start(CHAIN, 100);
+    chain.facts().has_empty_blocks = true;
+    let settings = format!("octez_node = '{}'", chain.head()).leak();
+    let fixture = DeviceCluster::start(&[Model::Tezsign], &[Curve::Bls12_381], settings).await;
+    let key = fixture.key();
+    let request = async |kind, level| {
+        chain.facts().level = level;
+        let message = consensus(key.curve(), kind, CHAIN, level_round(level, 0), 0);
+        fixture.world.sign_with_retry(&[1], &key, &message).await
+    };
+    request(Kind::Attestation, 100).await.signature();
+
+    // The baker's requests are never a gap apart.
+    fixture.device(1).state().forbidden = Some("locked");
+    for level in [110, 125, 140] {
+        chain.facts().level = level;
+        let message = attestation(&key, level_round(level, 0), 0);
+        let is_granted = async || {
+            let outcome = fixture.world.try_sign(&[1], &key, &message).await;
+            assert!(!matches!(outcome, Outcome::Signed(_)));
+            fixture.device(1).request_count(&message) > 0
+        };
+        wait_for("the grant", PATIENCE, is_granted).await.unwrap();
+    }
+    let metadata = json!({ "consensus_key": key.hash() });
+    let operation = json!({ "contents": [{ "kind": "attestation", "metadata": metadata }] });
+    chain.stub("blocks/140/operations/0", json!([operation]));
+
+    fixture.device(1).state().forbidden = None;
+    fixture.reload().await;
+    request(Kind::Attestation, 141).await.signature();
+    let refusal = request(Kind::Block, 142).await.conflict();
+    assert!(refusal.contains("at level 171"), "{refusal}");
 }

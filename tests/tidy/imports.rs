@@ -20,7 +20,7 @@ const CLI_LAYERS: [&str; 10] = [
     "ui",
 ];
 
-const NODE_LAYERS: [&str; 27] = [
+const NODE_LAYERS: [&str; 28] = [
     "run",
     "admin",
     "ops",
@@ -28,6 +28,7 @@ const NODE_LAYERS: [&str; 27] = [
     "api",
     "chain_monitor",
     "sign",
+    "look_back",
     "records",
     "cluster",
     "http",

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{Observer, microseconds, milliseconds};
 use crate::cluster::View;
 use crate::input::parse_untrusted_json;
+use crate::look_back::LookBack;
 use crate::own_address::is_own;
 use crate::peers::invitation::Invitation;
 use crate::side_file::{load, store};
@@ -198,7 +199,9 @@ impl Observer {
             .into_iter()
             .take(KEYSTORE_ERRORS_MAX)
             .map(|error| Fault::Keystore { error });
-        self.faults.all().into_iter().chain(keystores).collect()
+        let withholding = self.look_back.as_deref().and_then(LookBack::fault);
+        let faults = self.faults.all().into_iter();
+        faults.chain(keystores).chain(withholding).collect()
     }
 
     fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
@@ -227,7 +230,11 @@ impl Observer {
         let undecided_nodes = self.remembered.lock().undecided.clone();
         let old_node_names = self.old_node_names();
         let is_low_on_space = self.cluster.capabilities().is_low_on_space;
-        let suspected_signers = self.chain_monitor.suspected_signers();
+        let suspected_signers = self
+            .look_back
+            .as_deref()
+            .map(LookBack::suspected_signers)
+            .unwrap_or_default();
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();

@@ -93,23 +93,18 @@ impl OctezNode {
         Ok(())
     }
 
-    /// Returns the keys whose attestations for `level` are in the following block.
-    pub(crate) async fn attesting_keys(
+    /// Returns the keys whose attestations are in `block`, or `None` if octez-node lacks that block
+    /// or its metadata.
+    pub(crate) async fn attesting_keys_in(
         &self,
-        level: Level,
-    ) -> Result<BTreeSet<PublicKeyHash>, OctezError> {
-        let block = level.get().saturating_add(1);
-        let operations: Vec<Value> = self
-            .get(&format!("/chains/main/blocks/{block}/operations/0"))
-            .await?;
-
-        attesting_keys(&operations).ok_or_else(|| {
-            let diagnosis = format!("{} does not say who attested level {level}", self.name());
-            OctezError::new(
-                &diagnosis,
-                "use an octez-node that has the block's metadata",
-            )
-        })
+        block: u32,
+    ) -> Result<Option<BTreeSet<PublicKeyHash>>, OctezError> {
+        let path = format!("/chains/main/blocks/{block}/operations/0");
+        match self.get::<Vec<Value>>(&path).await {
+            Ok(operations) => Ok(attesting_keys(&operations)),
+            Err(error) if error.status == Some(404) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 }
 

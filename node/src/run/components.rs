@@ -18,9 +18,11 @@ use crate::exit::ExitError;
 use crate::facts::Observer;
 use crate::http::tls::Certificate;
 use crate::keys::Keyring;
+use crate::look_back::LookBack;
 use crate::metrics::{Faults, Metrics};
 use crate::ops::{ProblemMetric, heartbeat_url, problem_watch};
 use crate::records::Records;
+use crate::sign::ChainChecks;
 use crate::sign::chain_head::ChainHead;
 use crate::tasks::Tasks;
 
@@ -30,6 +32,7 @@ pub(super) struct Components {
     cluster: Cluster,
     keyring: Arc<Keyring>,
     chain_monitor: ChainMonitor,
+    look_back: Option<Arc<LookBack>>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) faults: Faults,
     pub(super) observer: Arc<Observer>,
@@ -52,7 +55,11 @@ impl Components {
         let faults = Faults::default();
         faults.set_setting_error("log.level", config.log.level.clone().err());
 
-        let chain_monitor = ChainMonitor::new(records.clone());
+        let chain_monitor = ChainMonitor::new(records);
+        let look_back = config
+            .octez_node
+            .clone()
+            .map(|node| LookBack::new(cluster.clone(), node, config.times.clone()));
         let observer = Observer::new(
             config,
             cluster.clone(),
@@ -60,7 +67,7 @@ impl Components {
             Arc::clone(&metrics),
             faults.clone(),
             chain_monitor.clone(),
-            records,
+            look_back.clone(),
         );
         metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
 
@@ -69,6 +76,7 @@ impl Components {
             cluster: cluster.clone(),
             keyring: Arc::clone(keyring),
             chain_monitor,
+            look_back,
             metrics,
             faults,
             observer,
@@ -134,8 +142,8 @@ impl Components {
         );
     }
 
-    /// Starts the chain monitor, and returns the chain head that it tracks.
-    pub(super) fn watch_chain(&self, tasks: &Tasks) -> ChainHead {
+    /// Starts the chain monitor, and returns what the sign path needs to know about the chain.
+    pub(super) fn watch_chain(&self, tasks: &Tasks) -> ChainChecks {
         let config = &self.config;
         let cluster = &self.cluster;
         let chain_monitor = &self.chain_monitor;
@@ -174,12 +182,6 @@ impl Components {
                 head.clone()
                     .watch(node.clone(), times.clone(), metrics, faults),
             );
-            tasks.spawn(
-                "look-back",
-                chain_monitor
-                    .clone()
-                    .look_back(cluster.clone(), node.clone(), times.clone()),
-            );
             let mempool = OctezMempool {
                 node: node.clone(),
                 cached_head: head.clone(),
@@ -192,7 +194,12 @@ impl Components {
             );
         }
 
-        head
+        let look_back = self.look_back.clone();
+        if let Some(look_back) = &look_back {
+            tasks.spawn("look-back", Arc::clone(look_back).run());
+        }
+
+        ChainChecks { head, look_back }
     }
 
     /// Starts the log of problems and the monitoring pings.

@@ -19,8 +19,7 @@ use crate::keys::Keyring;
 use crate::metrics::Metrics;
 use crate::ops::health::{ClusterMetrics, Monitor};
 use crate::records::Records;
-use crate::sign::SignPath;
-use crate::sign::chain_head::ChainHead;
+use crate::sign::{ChainChecks, SignPath};
 
 /// The signing side of a node, shared by `quorate node` and the simulator.
 #[derive(Debug)]
@@ -30,8 +29,7 @@ pub struct Signing {
     pub api: SignerApi,
     pub times: Times,
     pub metrics: Arc<Metrics>,
-    /// The chain head that requested levels are checked against.
-    pub head: ChainHead,
+    pub chain: ChainChecks,
     /// Receives the baker hosts' reports.
     pub records: Records,
 }
@@ -74,7 +72,7 @@ impl Signing {
             api,
             times,
             metrics,
-            head,
+            chain,
             records,
         } = self;
         let path = SignPath::new(
@@ -84,7 +82,7 @@ impl Signing {
             &times,
             &api.limits,
             Arc::clone(&metrics),
-            head,
+            chain,
         );
         let service = SignerService::new(Arc::clone(&path), api, metrics, records);
         let mut in_progress = path.admission().in_progress();

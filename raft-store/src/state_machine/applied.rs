@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{RwLock, RwLockWriteGuard};
 
-use rules::change::look_back::Gap;
-use rules::command::{Advance, ApplyOutcome, Proposal};
+use rules::command::{Action, ApplyOutcome, Proposal};
 use rules::state::State;
 use tezos::{ChainId, Kind, PublicKeyHash};
 
+use super::gaps::Gaps;
 use super::grant_history::GrantHistory;
 use super::state_hash::StateHash;
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
@@ -28,8 +28,8 @@ pub(super) struct Applied {
     pub(super) membership: StoredMembership,
     pub(super) grants: BTreeMap<(PublicKeyHash, ChainId, Kind), GrantHistory>,
     /// Unlike `grants`, this includes the entries that were replayed at startup, because the node
-    /// may have failed before the chain monitor could examine a gap.
-    pub(super) last_gaps: BTreeMap<(PublicKeyHash, ChainId), Gap>,
+    /// may have failed before it could look a gap up.
+    pub(super) gaps: Gaps,
 }
 
 impl Applied {
@@ -41,7 +41,7 @@ impl Applied {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
             grants: BTreeMap::new(),
-            last_gaps: BTreeMap::new(),
+            gaps: Gaps::default(),
         };
         applied.restart_grant_histories();
         applied
@@ -66,33 +66,31 @@ impl Applied {
         }
     }
 
-    /// Applies a proposal. If it results in a grant, this remembers its time and level, and the gap
-    /// that it ends.
+    /// Applies a proposal, and keeps the grant histories and the gaps up to date.
     pub(super) fn apply_proposal(&mut self, proposal: &Proposal) -> ApplyOutcome {
-        let advance = proposal.action.advance();
-        let gap = advance.and_then(|advance| self.gap_before(advance));
-
-        let outcome = rules::apply(&mut self.state, proposal);
-        let (Some(advance), ApplyOutcome::Granted { .. }) = (advance, &outcome) else {
-            return outcome;
+        let message = if let Action::Record(record) = &proposal.action {
+            Some(&record.advance)
+        } else {
+            proposal.action.advance()
+        };
+        let Some(message) = message else {
+            return rules::apply(&mut self.state, proposal);
         };
 
-        let watermark = (advance.key, advance.chain, advance.kind);
-        let history = self.grants.entry(watermark).or_default();
-        history.record(advance.level_round, proposal.at_s);
-        if let Some(gap) = gap {
-            self.last_gaps.insert((advance.key, advance.chain), gap);
+        let last_attestation = self
+            .gaps
+            .last_attestation(&self.state, message.key, message.chain)
+            .cloned();
+        let outcome = rules::apply(&mut self.state, proposal);
+        self.gaps
+            .update(&self.state, message, &outcome, last_attestation);
+
+        if let ApplyOutcome::Granted { .. } = outcome {
+            let watermark = (message.key, message.chain, message.kind);
+            let history = self.grants.entry(watermark).or_default();
+            history.record(message.level_round, proposal.at_s);
         }
         outcome
-    }
-
-    fn gap_before(&self, advance: &Advance) -> Option<Gap> {
-        if advance.kind != Kind::Attestation {
-            return None;
-        }
-
-        let key = self.state.keys.get(&advance.key)?;
-        Gap::before(key, advance.chain, advance.level_round.level)
     }
 }
 

@@ -97,14 +97,22 @@ impl StateRef<'_> {
         history.cloned().unwrap_or_default()
     }
 
-    /// Returns each key's latest gap on `chain`, if it ended after the snapshot that this node
-    /// loaded.
-    pub fn last_gaps(&self, chain: ChainId) -> impl Iterator<Item = (PublicKeyHash, Gap)> {
-        self.applied
-            .last_gaps
-            .iter()
-            .filter(move |((_, gap_chain), _)| *gap_chain == chain)
-            .map(|((key, _), gap)| (*key, *gap))
+    /// Returns the last gap that an attestation has ended, if that happened after the snapshot that
+    /// this node loaded, and no block has settled it.
+    #[must_use]
+    pub fn unsettled_gap(&self, key: PublicKeyHash, chain: ChainId) -> Option<Gap> {
+        self.applied.gaps.unsettled(key, chain)
+    }
+
+    /// Returns the gap that a block at `level` would end.
+    #[must_use]
+    pub fn gap_before_block(
+        &self,
+        key: PublicKeyHash,
+        chain: ChainId,
+        level: Level,
+    ) -> Option<Gap> {
+        self.applied.gaps.before_block(self, key, chain, level)
     }
 
     pub fn hash(&self) -> StateHash {

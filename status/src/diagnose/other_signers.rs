@@ -3,9 +3,14 @@
 //! A *proof* is another signer's signature, which made this cluster disable the key. It was either
 //! found in the mempool or `shown_by` a competing cluster's node.
 
+use tezos::PublicKeyHash;
+
 use crate::phrasing::{capitalize, duration};
 use crate::rivals::KEEP_ONE_CLUSTER;
-use crate::{Code, Facts, KeyFacts, OtherSignerProof, Problem, Rival, Severity, Verdict};
+use crate::{
+    Code, Facts, KeyFacts, LookBackObstacle, OtherSignerProof, Problem, Rival, Severity, Verdict,
+    manual,
+};
 
 pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     if let Some((proof, age_s)) = &key.other_signer {
@@ -95,4 +100,30 @@ fn still_enabled(key: &KeyFacts, proof: &OtherSignerProof, age_s: u64) -> Proble
              signer is off for good",
             format!("quorate key disable {hash}"),
         )
+}
+
+/// Reports a key whose blocks the look-back hasn't cleared.
+pub(super) fn withheld_blocks(
+    leader: &str,
+    key: PublicKeyHash,
+    obstacle: &LookBackObstacle,
+) -> Problem {
+    let diagnosis =
+        format!("Quorate is withholding blocks for {key} after a gap, because {obstacle}");
+    let problem = Problem::new(Code::BlocksWithheld, Severity::Now, diagnosis).with_key(key);
+    match obstacle {
+        LookBackObstacle::OctezNode { .. } => problem.with_command(
+            format!(
+                "Attestations are still signed, and blocks resume as soon as {leader} can read the \
+                 chain. If another signer has this key, stop it first. Check that octez-node is \
+                 running and synced, and that it allows the RPCs of Quorate's nodes. Or switch to \
+                 another one by running this on every node in turn"
+            ),
+            "quorate setup --octez-node ADDRESS",
+        ),
+        LookBackObstacle::OtherSigner { .. } => problem.with_fix(format!(
+            "Stop that signer now, or you could be slashed. Then see {}.",
+            manual::section("troubleshooting", "Blocks are withheld after a gap")
+        )),
+    }
 }

@@ -61,8 +61,10 @@ pub(super) fn diagnose(facts: &Facts, requests: &RejectionStats) -> Option<Probl
         return Some(disputed_head(requests));
     }
 
+    // The leader reports withheld blocks itself, for exactly as long as it would withhold the next.
     if let Some(kind) = requests.kind
         && is_serious(requests)
+        && !requests.is_withheld_block()
     {
         let diagnosis = format!("Quorate is not signing {kind}s for {key}");
         return Some(

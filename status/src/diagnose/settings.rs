@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::storage;
+use super::{other_signers, storage};
 use crate::phrasing::{duration, join_with_and};
 use crate::{
     Code, Facts, Fault, NodeDiagnostics, NodeReport, Problem, Severity, StuckReason, manual,
@@ -72,6 +72,7 @@ fn is_reported_elsewhere(fault: &Fault, node: &NodeReport) -> bool {
         | Fault::Certificate { .. }
         | Fault::DamagedData { .. }
         | Fault::CrashedTask { .. }
+        | Fault::BlocksWithheld { .. }
         | Fault::Other => false,
     }
 }
@@ -116,6 +117,9 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
                 "This is a bug in Quorate, and a safeguard may be off until the node restarts. \
                  Restart the affected nodes one at a time, and report the panic in their logs.",
             ),
+        Fault::BlocksWithheld { key, obstacle } => {
+            other_signers::withheld_blocks(&nodes, *key, obstacle)
+        }
         Fault::DamagedData { error } => storage::damaged_data(facts, names, error),
         Fault::UnreadableFiles { error } => storage::unreadable_files(&nodes, error),
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => {

@@ -687,6 +687,17 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         }
         facts.unmonitored_reason = Some("the octez-node is not synced".to_owned());
     }),
+    ("blocks withheld without octez-node", |facts| {
+        let error = "http://10.0.0.10:8732 did not serve the last blocks in time".to_owned();
+        withhold_blocks(facts, status::LookBackObstacle::OctezNode { error });
+    }),
+    ("blocks withheld beside another signer", |facts| {
+        let attested_level = tezos::Level::new(9_000_399).unwrap();
+        withhold_blocks(
+            facts,
+            status::LookBackObstacle::OtherSigner { attested_level },
+        );
+    }),
     ("octez-node without a mempool", |facts| {
         facts.unmonitored_reason = Some("the mempool is empty".to_owned())
     }),
@@ -723,3 +734,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         facts.nodes[2].facts.diagnostics.is_scraped = true
     }),
 ];
+
+fn withhold_blocks(facts: &mut Facts, obstacle: status::LookBackObstacle) {
+    let key = *facts.enrolled.keys().next().unwrap();
+    facts.nodes[0].facts.diagnostics.faults = vec![Fault::BlocksWithheld { key, obstacle }];
+}

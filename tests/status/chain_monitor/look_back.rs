@@ -1,8 +1,11 @@
 //! R24: a key that attests after a long gap pauses if the chain shows that someone else used it.
 
+mod blocks;
+
 use std::fs;
 use std::ops::RangeInclusive;
 
+use cli::dev::message::consensus;
 use serde_json::{Value, json};
 use test_kit::octez_node::Fault;
 use test_kit::wait_for;
@@ -12,7 +15,7 @@ use crate::support::baker::Baker;
 use crate::support::bakery::Bakery;
 use crate::support::ops_port::wait_for_metric;
 use crate::support::playbook::{APPLY, MIGRATE, Playbook};
-use crate::support::world::{CHAIN, PATIENCE, attestation, level_round, sign_with_retry};
+use crate::support::world::{CHAIN, PATIENCE, level_round, sign_with_retry};
 
 /// The last path segment of a request for a block's consensus operations.
 const BLOCK_RPC: &str = "0";
@@ -45,14 +48,19 @@ fn set_block(bakery: &Bakery, level: u32, content: &Value) {
     bakery.chain.stub(&path, json!([{ "contents": [content] }]));
 }
 
-/// Moves the chain to `level`, and attests it once the nodes have noticed the jump.
-async fn resume(playbook: &Playbook, level: u32) {
-    let bakery = &playbook.bakery;
+/// Moves the chain to `level`, and waits until the nodes have noticed the jump.
+async fn move_head(bakery: &Bakery, level: u32) {
     bakery.chain.facts().level = level;
     let head = format!("quorate_chain_head_level {level}");
     for id in 1..=3 {
         wait_for_metric(&bakery.world, id, &head).await;
     }
+}
+
+/// Moves the chain to `level`, and attests it.
+async fn resume(playbook: &Playbook, level: u32) {
+    let bakery = &playbook.bakery;
+    move_head(bakery, level).await;
     bakery
         .bake(level, &[Kind::Preattestation, Kind::Attestation])
         .await;
@@ -173,14 +181,16 @@ async fn a_key_pauses_again_for_as_long_as_the_blocks_show_another_signer_r24() 
 }
 
 #[tokio::test]
-async fn a_lookup_delays_no_request_and_survives_a_failed_leader_r24() {
+async fn a_lookup_delays_no_vote_and_survives_a_failed_leader_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
     playbook.bakery.chain.facts().fault = Fault::Hangs;
     attest_elsewhere(&playbook, 140..=149);
 
     let bakery = &mut playbook.bakery;
     for level in 150..=152 {
-        bakery.bake(level, Kind::ALL).await;
+        bakery
+            .bake(level, &[Kind::Preattestation, Kind::Attestation])
+            .await;
     }
     let leader = bakery.world.leader().await;
     bakery.world.kill(leader);
@@ -194,10 +204,10 @@ async fn a_lookup_delays_no_request_and_survives_a_failed_leader_r24() {
 #[tokio::test]
 async fn a_failed_lookup_is_retried_even_after_another_power_cut_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
-    playbook.bakery.chain.facts().unstubbed_status = Some(404);
+    playbook.bakery.chain.facts().unstubbed_status = Some(503);
     resume(&playbook, 150).await;
     playbook.bakery.chain.wait_for_requests(BLOCK_RPC, 30).await;
-    playbook.bakery.bake(151, Kind::ALL).await;
+    resume(&playbook, 151).await;
 
     playbook.bakery.restart_all().await;
     playbook.succeeds(1, "key edit $KEY --ballot yay").await;
@@ -283,10 +293,12 @@ async fn a_recovered_cluster_loses_no_level_to_its_predecessors_attestations_r24
     for level in [201, 202] {
         bakery.chain.wait_for_requests("header", 3).await;
         bakery.wait_for_mempool_polls().await;
-        let message = attestation(&bakery.key, level_round(level, 0), 0);
-        sign_with_retry(&new.client(), &bakery.world.checker, &bakery.key, &message)
-            .await
-            .signature();
+        for kind in [Kind::Block, Kind::Attestation] {
+            let message = consensus(Curve::Ed25519, kind, CHAIN, level_round(level, 0), 0);
+            sign_with_retry(&new.client(), &bakery.world.checker, &bakery.key, &message)
+                .await
+                .signature();
+        }
     }
     assert_eq!(bakery.chain.requests(BLOCK_RPC), blocks_read);
 }

@@ -14,7 +14,7 @@ use node::ops::health::{HealthFacts, Monitor};
 use node::peers::transport::Transport;
 use node::records::Records;
 use node::run::{Drain, Signing, watch_capabilities};
-use node::sign::chain_head::ChainHead;
+use node::sign::ChainChecks;
 use raft_store::audit::AuditSink;
 use raft_store::runtime;
 use rules::health::Power;
@@ -156,7 +156,7 @@ pub(super) async fn serve_signer(
         api: SignerApi::default(),
         times,
         metrics: Arc::default(),
-        head: ChainHead::default(),
+        chain: ChainChecks::default(),
         records: Records::default(),
     };
     // Simulated bakers call the service directly, so there is no listener.

@@ -23,8 +23,8 @@ use crate::peers::pins::PinSet;
 use crate::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
 };
+use crate::sign::ChainChecks;
 use crate::sign::SignPath;
-use crate::sign::chain_head::ChainHead;
 
 /// The time that each message and each fsync takes.
 pub(crate) const DELAY: Duration = Duration::from_millis(2);
@@ -294,7 +294,7 @@ impl Node {
                 &Times::default(),
                 limits,
                 Arc::clone(metrics),
-                ChainHead::default(),
+                ChainChecks::default(),
             )
         };
         self.process.run(creating).await

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use raft_store::replica::CommitError;
 use rules::NodeId;
 use serde::{Deserialize, Serialize};
-use status::Reason;
+use status::{LookBackObstacle, Reason, WITHHELD_BLOCK_MARKER};
 use tezos::PublicKeyHash;
 use tezos::sanitize::deserialize_line;
 
@@ -46,13 +46,13 @@ pub enum Failed {
     /// The leader cannot sign with this key.
     #[error(
         "node {node} is the leader but cannot sign with key {key}: {reason}; {}",
-        if *is_transient { "try again" } else { "run `quorate key check`" }
+        advise_on_key(reason, *is_transient)
     )]
     CannotSign {
         key: PublicKeyHash,
         /// The leader.
         node: NodeId,
-        /// The keystore's error, which never contains a secret.
+        /// The keystore's error, which never contains a secret, or why a block is withheld.
         #[serde(deserialize_with = "deserialize_line")]
         reason: String,
         /// Whether a retry may succeed soon, because the leader's HSM is restarting or a node that
@@ -101,6 +101,23 @@ pub enum Failed {
 }
 
 impl Failed {
+    /// Returns the reply to a block that the look-back hasn't cleared.
+    ///
+    /// It isn't transient, because Octez sends a baker's requests one at a time, so retrying the
+    /// block would delay that level's votes.
+    pub(crate) fn withheld_block(
+        key: PublicKeyHash,
+        leader: NodeId,
+        obstacle: &LookBackObstacle,
+    ) -> Self {
+        Self::CannotSign {
+            key,
+            node: leader,
+            reason: format!("{WITHHELD_BLOCK_MARKER}: {obstacle}"),
+            is_transient: false,
+        }
+    }
+
     pub(super) fn describe(&self) -> ErrorDescription {
         // Octez retries only after a 502, so use that status if the cause may pass soon, or if a
         // load balancer may find a node that it doesn't affect.
@@ -124,6 +141,16 @@ impl Failed {
             reason,
             text: self.to_string(),
         }
+    }
+}
+
+fn advise_on_key(reason: &str, is_transient: bool) -> &'static str {
+    if is_transient {
+        "try again"
+    } else if reason.starts_with(WITHHELD_BLOCK_MARKER) {
+        "run `quorate status`"
+    } else {
+        "run `quorate key check`"
     }
 }
 

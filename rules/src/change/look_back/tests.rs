@@ -44,13 +44,22 @@ fn closed(at: u32) -> HighWatermark {
     }
 }
 
-/// Judges an attestation for a key that has resumed at level 400, after an outage.
-fn plan(key: &EnrolledKey, attested: u32) -> Option<Observation> {
-    let gap = Gap {
+fn gap_before(key: &EnrolledKey, kind: Kind, at: Level) -> Option<Gap> {
+    let last_attestation = key.watermarks.get(&(CHAIN, Kind::Attestation));
+    Gap::before(key, CHAIN, last_attestation, kind, at)
+}
+
+fn outage_until_400() -> Gap {
+    Gap {
+        start: level(101),
         resumed_at: level(400),
+        ended_by: Kind::Attestation,
         follows_own_attestation: true,
-    };
-    plan_observation(key, CHAIN, gap, level(attested))
+    }
+}
+
+fn plan(key: &EnrolledKey, attested: u32) -> Option<Observation> {
+    plan_observation(key, CHAIN, outage_until_400(), level(attested))
 }
 
 #[test]
@@ -68,15 +77,49 @@ fn a_gap_is_twenty_nine_levels_that_were_neither_attested_nor_closed() {
             key.watermarks.insert((CHAIN, Kind::Attestation), watermark);
         }
 
-        let expected = Gap {
-            resumed_at: level(first_after_gap),
-            follows_own_attestation,
-        };
-        assert_eq!(
-            Gap::before(&key, CHAIN, expected.resumed_at),
-            Some(expected)
-        );
-        assert_eq!(Gap::before(&key, CHAIN, level(first_after_gap - 1)), None);
+        for kind in [Kind::Attestation, Kind::Block] {
+            let expected = Gap {
+                start: level(first_after_gap - 29),
+                resumed_at: level(first_after_gap),
+                ended_by: kind,
+                follows_own_attestation,
+            };
+            assert_eq!(gap_before(&key, kind, expected.resumed_at), Some(expected));
+            assert_eq!(gap_before(&key, kind, level(first_after_gap - 1)), None);
+        }
+    }
+}
+
+#[test]
+fn only_a_block_that_was_granted_at_or_after_its_end_settles_a_gap() {
+    for (block, is_settled) in [
+        (granted(399), false),
+        (granted(400), true),
+        (granted(401), true),
+        (closed(401), false),
+    ] {
+        let mut key = key_on(listed(100));
+        key.watermarks = [((CHAIN, Kind::Block), block)].into();
+        let gap = gap_before(&key, Kind::Attestation, level(400));
+        assert_eq!(gap.is_none(), is_settled, "{key:?}");
+    }
+}
+
+#[test]
+fn the_last_two_levels_of_a_gap_may_lack_their_blocks() {
+    let gap = outage_until_400();
+    let optional = gap.last_levels().filter(|at| gap.may_lack_block_for(*at));
+    assert!(optional.eq([level(398), level(399)]));
+}
+
+#[test]
+fn a_block_starts_a_pause_only_for_a_key_that_has_attested_here() {
+    for (watermark, first_level) in [(granted(200), Some(level(430))), (closed(200), None)] {
+        let mut key = key_on(listed(100));
+        key.watermarks = [((CHAIN, Kind::Attestation), watermark)].into();
+        let gap = gap_before(&key, Kind::Block, level(400)).unwrap();
+        let observation = plan_observation(&key, CHAIN, gap, level(398));
+        assert_eq!(observation.map(|plan| plan.first_level), first_level);
     }
 }
 
@@ -118,8 +161,8 @@ fn only_the_last_levels_of_the_gap_count_and_none_that_the_previous_signer_may_h
     ] {
         let key = key_on(listed(first_level));
         let gap = Gap {
-            resumed_at: level(400),
             follows_own_attestation,
+            ..outage_until_400()
         };
         let counted = (300..500)
             .filter(|attested| plan_observation(&key, CHAIN, gap, level(*attested)).is_some());
@@ -138,7 +181,7 @@ fn a_pause_is_followed_by_another_even_if_it_was_committed_late() {
         key.policy.chains = listed(resumes_at.get());
         assert_eq!(plan(&key, 399), None);
 
-        let pause = Gap::before(&key, CHAIN, resumes_at).unwrap();
+        let pause = gap_before(&key, Kind::Attestation, resumes_at).unwrap();
         let next = plan_observation(&key, CHAIN, pause, level(429)).unwrap();
         assert_eq!(next.first_level, level(460));
     }
