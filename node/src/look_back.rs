@@ -154,10 +154,16 @@ impl LookBack {
     /// Reports one key whose blocks are being withheld. Any others usually share its obstacle.
     pub(crate) fn fault(&self) -> Option<Fault> {
         let grace = self.times.minute().saturating_mul(FAILURE_GRACE_MINUTES);
+        let state = self.cluster.replica()?.state();
+        let can_bake = |key| {
+            let enrolled = state.keys.get(key);
+            enrolled.is_some_and(|enrolled| enrolled.policy.kinds.contains(&Kind::Block))
+        };
+
         let failures = self.failures.lock();
-        let (key, failure) = failures
-            .iter()
-            .find(|(_, failure)| failure.has_withheld_block || failure.since.elapsed() >= grace)?;
+        let (key, failure) = failures.iter().find(|(key, failure)| {
+            can_bake(key) && (failure.has_withheld_block || failure.since.elapsed() >= grace)
+        })?;
         Some(Fault::BlocksWithheld {
             key: *key,
             obstacle: failure.obstacle.clone(),
@@ -190,6 +196,9 @@ impl LookBack {
     }
 
     /// Takes a key's lookups as far as `attempt` can, including the one for a requested `block`.
+    ///
+    /// A request doesn't wait for the background task to read the same blocks, because that task could
+    /// be stuck on a connection from before octez-node recovered.
     async fn look_up(
         &self,
         replica: &Replica,
@@ -197,19 +206,11 @@ impl LookBack {
         block: Option<Level>,
         attempt: &mut Attempt,
     ) -> Result<(), LookBackObstacle> {
-        if self.examine(replica, key, block, attempt) == Finding::Clean {
-            return self.conclude(key, Finding::Clean);
-        }
-
-        // Whoever is already reading for this key is fetching the blocks that we need.
-        let reader = self.lookups.lock().reader(key);
-        let _reading = reader.lock().await;
-
         while let Finding::Unread(levels) = self.examine(replica, key, block, attempt) {
             self.read_blocks(levels, attempt).await;
         }
         if let Finding::OtherSigner { .. } = self.examine(replica, key, block, attempt) {
-            self.pause(replica, key, attempt).await;
+            self.pause(replica, key, block, attempt).await;
         }
         self.conclude(key, self.examine(replica, key, block, attempt))
     }
@@ -254,7 +255,13 @@ impl LookBack {
 
     /// Starts an observation period. An edit that is refused or lost leaves the evidence standing,
     /// so the next attempt judges it again.
-    async fn pause(&self, replica: &Replica, key: PublicKeyHash, attempt: &Attempt) {
+    async fn pause(
+        &self,
+        replica: &Replica,
+        key: PublicKeyHash,
+        block: Option<Level>,
+        attempt: &Attempt,
+    ) {
         // An outdated state could mistake another leader's signature for another signer's.
         let deadline = after(self.times.operator_deadline);
         if replica.read_barrier(deadline).await.is_err() {
@@ -263,13 +270,14 @@ impl LookBack {
         let Finding::OtherSigner {
             gap,
             attested_level,
-        } = self.examine(replica, key, None, attempt)
+        } = self.examine(replica, key, block, attempt)
         else {
             return;
         };
 
+        let requested = self.lookups.lock().of(key).requested_block();
         let observation = replica.state().keys.get(&key).and_then(|enrolled| {
-            plan_observation(enrolled, self.node.chain(), gap, attested_level)
+            plan_observation(enrolled, self.node.chain(), gap, attested_level, requested)
         });
         let Some(Observation {
             first_level,

@@ -1,12 +1,10 @@
 //! The gaps that the leader has to look up, and what it has read about them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use rules::change::look_back::{Gap, is_suspicious};
 use rules::state::EnrolledKey;
 use tezos::{ChainId, Level, PublicKeyHash};
-use tokio::sync::Mutex;
 
 use super::attempt::{Attempt, ReadError};
 
@@ -23,7 +21,6 @@ pub(super) struct KeyLookups {
     block: Option<Lookup>,
     /// For the gaps that attestations have ended since the key's last block, newest first.
     attestations: VecDeque<Lookup>,
-    reader: Arc<Mutex<()>>,
 }
 
 #[derive(Debug)]
@@ -52,11 +49,6 @@ pub(super) enum Finding {
 impl Lookups {
     pub(super) fn of(&mut self, key: PublicKeyHash) -> &mut KeyLookups {
         self.0.entry(key).or_default()
-    }
-
-    /// Returns the lock to hold while reading blocks for `key`.
-    pub(super) fn reader(&mut self, key: PublicKeyHash) -> Arc<Mutex<()>> {
-        Arc::clone(&self.of(key).reader)
     }
 
     /// Keys that return together need the same blocks, which are then read only once.
@@ -93,11 +85,15 @@ impl KeyLookups {
         gap_before: impl FnOnce(Level) -> Option<Gap>,
     ) {
         let current = self.block.as_ref().map(|lookup| lookup.gap);
-        let level = requested.or(current.map(|gap| gap.resumed_at));
+        let level = requested.or_else(|| self.requested_block());
         let gap = level.and_then(gap_before);
         if gap != current {
             self.block = requested.and(gap).map(Lookup::new);
         }
+    }
+
+    pub(super) fn requested_block(&self) -> Option<Level> {
+        self.block.as_ref().map(|lookup| lookup.gap.resumed_at)
     }
 
     /// Judges the lookups against the key's current state, newest first.

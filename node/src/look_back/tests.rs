@@ -130,7 +130,7 @@ async fn an_edit_that_an_operator_overtakes_is_judged_again_r24() {
         look_back.lookups.lock().record(level(99), &[hash].into());
 
         let operating = node.cluster.propose(command(hash), after(TIMEOUT));
-        let pause = || look_back.pause(replica, hash, &attempt);
+        let pause = || look_back.pause(replica, hash, None, &attempt);
         let race = async { tokio::join!(biased; operating, pause()) };
         node.process.run(Box::pin(race)).await.0.unwrap();
 

@@ -5,7 +5,7 @@
 //! from snapshots may have forgotten that it already signed that level.
 //!
 //! **Invariant:** the head can cause a refusal, but never authorizes a signature. While the head is
-//! unknown, the node signs as if no octez-node were configured.
+//! unknown, neither bound applies.
 //!
 //! The chain has reached even an outdated head, so the lower bound uses any head from the right
 //! chain. In particular, it ignores the local clock, which a snapshot can have rolled back too.

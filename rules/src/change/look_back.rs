@@ -135,6 +135,7 @@ pub fn is_suspicious(key: &EnrolledKey, chain: ChainId, gap: Gap, level: Level) 
 }
 
 /// Plans the response to a block that contains the key's attestation for a level inside `gap`.
+/// `requested` is the level of a block that is waiting for the verdict, which the pause must cover.
 ///
 /// **Invariant:** the edit only raises the first level on `chain`, so it opens nothing. The new
 /// level comes from the baker's own requests, so that a forged head can't prolong the pause.
@@ -144,6 +145,7 @@ pub fn plan_observation(
     chain: ChainId,
     gap: Gap,
     attested: Level,
+    requested: Option<Level>,
 ) -> Option<Observation> {
     let is_recent = gap.last_levels().any(|level| level == attested);
     if !is_recent || !is_suspicious(key, chain, gap, attested) {
@@ -156,13 +158,14 @@ pub fn plan_observation(
         return None;
     }
 
-    let highest_granted = Kind::ALL
+    let highest_reached = Kind::ALL
         .iter()
         .filter_map(|kind| key.watermarks.get(&(chain, *kind)))
         .filter(|watermark| watermark.granted_digest().is_some())
         .map(|watermark| watermark.level_round.level)
+        .chain(requested)
         .fold(gap.resumed_at, Level::max);
-    let first_level = end_of_observation(highest_granted);
+    let first_level = end_of_observation(highest_reached);
 
     let mut chains = key.policy.chains.clone();
     *first_level_mut(&mut chains, Some(key), chain)? = first_level;

@@ -187,9 +187,9 @@ fn disputed_head(requests: &RejectionStats) -> Problem {
     let fix = format!(
         "The last reply was: {}.\n\
          Compare both levels with a block explorer. If your baker is behind, repair its \
-         octez-node. If Quorate's octez-node is wrong, stop it, which turns this check off, and \
-         repair it before you start it again. Or switch to another one by running this on every \
-         node in turn",
+         octez-node. If Quorate's octez-node is wrong, stop it. That restores your attestations, \
+         but blocks need a working one, so repair it, or switch to another one by running this on \
+         every node in turn",
         requests.last.text
     );
     Problem::new(Code::Refused, Severity::Now, diagnosis)

@@ -91,7 +91,8 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
                      octez-node is running and synced, that octez_node in node.toml has its \
                      address, and that the node's clock is synchronized. If octez-node started \
                      before that address existed, restart it, and see {}. While an affected node \
-                     is the leader, Quorate cannot detect other signers or missed attestations.",
+                     is the leader, Quorate cannot detect other signers or missed attestations, and \
+                     withholds any block that follows a gap.",
                     manual::section("install", "Octez RPC access")
                 )
             } else {

@@ -59,7 +59,7 @@ fn outage_until_400() -> Gap {
 }
 
 fn plan(key: &EnrolledKey, attested: u32) -> Option<Observation> {
-    plan_observation(key, CHAIN, outage_until_400(), level(attested))
+    plan_observation(key, CHAIN, outage_until_400(), level(attested), None)
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_block_starts_a_pause_only_for_a_key_that_has_attested_here() {
         let mut key = key_on(listed(100));
         key.watermarks = [((CHAIN, Kind::Attestation), watermark)].into();
         let gap = gap_before(&key, Kind::Block, level(400)).unwrap();
-        let observation = plan_observation(&key, CHAIN, gap, level(398));
+        let observation = plan_observation(&key, CHAIN, gap, level(398), None);
         assert_eq!(observation.map(|plan| plan.first_level), first_level);
     }
 }
@@ -146,6 +146,10 @@ fn the_edit_raises_one_first_level_to_thirty_above_the_highest_grant() {
         },
     };
     assert_eq!(plan(&key, 399), Some(expected));
+
+    let waiting = Some(level(440));
+    let observation = plan_observation(&key, CHAIN, outage_until_400(), level(399), waiting);
+    assert_eq!(observation.unwrap().first_level, level(470));
 }
 
 #[test]
@@ -164,8 +168,9 @@ fn only_the_last_levels_of_the_gap_count_and_none_that_the_previous_signer_may_h
             follows_own_attestation,
             ..outage_until_400()
         };
-        let counted = (300..500)
-            .filter(|attested| plan_observation(&key, CHAIN, gap, level(*attested)).is_some());
+        let counted = (300..500).filter(|attested| {
+            plan_observation(&key, CHAIN, gap, level(*attested), None).is_some()
+        });
         assert!(counted.eq(expected), "{gap:?} with {first_level}");
     }
 }
@@ -182,7 +187,7 @@ fn a_pause_is_followed_by_another_even_if_it_was_committed_late() {
         assert_eq!(plan(&key, 399), None);
 
         let pause = gap_before(&key, Kind::Attestation, resumes_at).unwrap();
-        let next = plan_observation(&key, CHAIN, pause, level(429)).unwrap();
+        let next = plan_observation(&key, CHAIN, pause, level(429), None).unwrap();
         assert_eq!(next.first_level, level(460));
     }
 }

@@ -16,6 +16,16 @@ use crate::support::playbook::{MIGRATE, Playbook};
 use crate::support::raw;
 use crate::support::world::{CHAIN, Outcome, level_round, post};
 
+/// Returns a cluster that has taken its key over at level 100, but has yet to sign with it.
+async fn migrated_cluster() -> Playbook {
+    let playbook = Playbook {
+        bakery: Bakery::start(Curve::Ed25519, 100, "").await,
+    };
+    playbook.bakery.chain.facts().has_empty_blocks = true;
+    playbook.succeeds(1, MIGRATE).await;
+    playbook
+}
+
 fn block(bakery: &Bakery, level: u32) -> Vec<u8> {
     let at = level_round(level, 0);
     consensus(bakery.key.curve(), Kind::Block, CHAIN, at, 0)
@@ -80,12 +90,8 @@ async fn no_block_is_signed_between_two_pauses_r24() {
 
 #[tokio::test]
 async fn a_key_that_has_never_attested_here_signs_no_block_beside_its_old_signer_r24() {
-    let playbook = Playbook {
-        bakery: Bakery::start(Curve::Ed25519, 100, "").await,
-    };
+    let playbook = migrated_cluster().await;
     let bakery = &playbook.bakery;
-    bakery.chain.facts().has_empty_blocks = true;
-    playbook.succeeds(1, MIGRATE).await;
     attest_elsewhere(&playbook, 100..=210);
 
     for level in [140, 170] {
@@ -122,9 +128,16 @@ async fn blocks_are_withheld_until_octez_node_serves_the_lookup_r24() {
         // Votes go on, and the lookup for the gap that they end is outstanding too.
         playbook.attest(level).await.signature();
         assert_withheld(bakery, level + 1, "withheld").await;
+        // The leadership policy would react only to a key that the leader reports as unusable.
         for id in 1..=3 {
             let status = bakery.status(id, is_withholding).await;
             assert!(status.cluster_screen().contains("setup --octez-node"));
+            assert!(
+                status
+                    .nodes
+                    .iter()
+                    .all(|node| node.can_sign.values().all(|can| *can))
+            );
             assert_eq!(bakery.get(id, "/readyz").await.status, 200);
         }
 
@@ -181,12 +194,15 @@ async fn a_small_bakers_next_gap_does_not_displace_an_unfinished_lookup_r24() {
         resume(&playbook, level).await;
         bakery.chain.wait_for_requests(BLOCK_RPC, 30).await;
     }
+    move_head(bakery, 229).await;
+    assert_withheld(bakery, 230, "503").await;
 
     let metadata = json!({ "consensus_key": bakery.hash });
     let attestation = json!({ "kind": "attestation", "metadata": metadata });
     set_block(bakery, 146, &attestation);
     bakery.chain.facts().unstubbed_status = None;
-    request_block(bakery, 191).await.conflict();
+    let refusal = request_block(bakery, 230).await.conflict();
+    assert!(refusal.contains("at level 260"), "{refusal}");
 }
 
 #[tokio::test]
@@ -221,6 +237,20 @@ async fn the_first_block_after_an_ordinary_gap_is_signed_r24() {
     let leader = bakery.world.leader().await;
     playbook.bakery.world.kill(leader);
     request_block(&playbook.bakery, 600).await.signature();
+}
+
+#[tokio::test]
+async fn the_first_block_of_a_migrated_key_is_signed_although_its_old_signer_is_in_the_gap_r24() {
+    let playbook = migrated_cluster().await;
+    let bakery = &playbook.bakery;
+    let first_level = "key edit $KEY --chain $CHAIN=135";
+    playbook.succeeds(1, first_level).await;
+    attest_elsewhere(&playbook, 100..=135);
+
+    move_head(bakery, 139).await;
+    let blocks_read = bakery.chain.requests(BLOCK_RPC);
+    request_block(bakery, 140).await.signature();
+    assert!(bakery.chain.requests(BLOCK_RPC) > blocks_read);
 }
 
 #[tokio::test]
