@@ -59,7 +59,8 @@ pub struct LookBack {
 struct Failure {
     obstacle: LookBackObstacle,
     since: Instant,
-    has_withheld_block: bool,
+    /// Whether a block has been withheld, or an earlier leader was already reporting this failure.
+    is_urgent: bool,
 }
 
 /// Whether a request can go on to the signing rules.
@@ -92,9 +93,9 @@ impl LookBack {
             };
 
             self.forget_finished_pauses(&replica.state());
-            if !self.cluster.view().borrow().is_leader {
+            if !self.is_leader() {
                 *self.lookups.lock() = Lookups::default();
-                self.failures.lock().clear();
+                self.adopt_leaders_failure();
                 continue;
             }
 
@@ -141,7 +142,7 @@ impl LookBack {
         };
 
         if let Some(failure) = self.failures.lock().get_mut(&key) {
-            failure.has_withheld_block = true;
+            failure.is_urgent = true;
         }
         Ok(Verdict::Withhold(obstacle))
     }
@@ -153,6 +154,10 @@ impl LookBack {
 
     /// Reports one key whose blocks are being withheld. Any others usually share its obstacle.
     pub(crate) fn fault(&self) -> Option<Fault> {
+        if !self.is_leader() {
+            return None;
+        }
+
         let grace = self.times.minute().saturating_mul(FAILURE_GRACE_MINUTES);
         let state = self.cluster.replica()?.state();
         let can_bake = |key| {
@@ -162,12 +167,42 @@ impl LookBack {
 
         let failures = self.failures.lock();
         let (key, failure) = failures.iter().find(|(key, failure)| {
-            can_bake(key) && (failure.has_withheld_block || failure.since.elapsed() >= grace)
+            can_bake(key) && (failure.is_urgent || failure.since.elapsed() >= grace)
         })?;
         Some(Fault::BlocksWithheld {
             key: *key,
             obstacle: failure.obstacle.clone(),
         })
+    }
+
+    fn is_leader(&self) -> bool {
+        self.cluster.view().borrow().is_leader
+    }
+
+    /// Mirrors the leader's report, so that a failover doesn't resolve its alert. If this node takes
+    /// over, only a successful lookup of its own does.
+    fn adopt_leaders_failure(&self) {
+        let extensions = {
+            let view = self.cluster.view();
+            let view = view.borrow();
+            let Some(leader) = view.leader.and_then(|id| view.peers.get(&id)) else {
+                return;
+            };
+            Arc::clone(&leader.extensions)
+        };
+
+        let mut failures = self.failures.lock();
+        failures.clear();
+        for fault in extensions.diagnostics.iter().flat_map(|own| &own.faults) {
+            if let Fault::BlocksWithheld { key, obstacle } = fault {
+                let failure = Failure {
+                    obstacle: obstacle.clone(),
+                    since: Instant::now(),
+                    is_urgent: true,
+                };
+                failures.insert(*key, failure);
+            }
+        }
     }
 
     /// A block at or below the watermark is either a retry or bound to be refused.
@@ -332,7 +367,7 @@ impl LookBack {
             .or_insert_with(|| Failure {
                 obstacle: obstacle.clone(),
                 since: Instant::now(),
-                has_withheld_block: false,
+                is_urgent: false,
             });
         Err(obstacle)
     }

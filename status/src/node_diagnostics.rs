@@ -19,7 +19,8 @@ use crate::phrasing::duration;
 
 /// How the reply to a block that the look-back withheld begins its reason. That tells it from a
 /// keystore's failure, which has the same [`Reason`].
-pub const WITHHELD_BLOCK_MARKER: &str = "this block is withheld because it follows a gap";
+pub const WITHHELD_BLOCK_MARKER: &str =
+    "this block is withheld because it follows a gap in the key's attestations";
 
 /// A node's diagnostics. Versions up to 0.6.0 send only the first two fields.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]

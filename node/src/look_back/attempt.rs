@@ -17,7 +17,7 @@ pub(super) struct Attempt {
 /// Why the attestations for a level couldn't be read.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum ReadError {
-    #[error("{node} does not have block {block} yet")]
+    #[error("{node} is behind, and does not have block {block} yet")]
     NoBlockYet { node: String, block: u32 },
     #[error("{0}")]
     Failed(String),

@@ -55,6 +55,11 @@ impl Gap {
         level: Level,
     ) -> Option<Self> {
         let first_level = key.policy.chains.first_level(chain)?;
+        // The rules refuse such a message, so it ends nothing. A pause is looked up only at its end.
+        if level < first_level {
+            return None;
+        }
+
         let start = match last_attestation {
             Some(watermark) => watermark.level_round.level.next()?,
             None => first_level,

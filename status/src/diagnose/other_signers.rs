@@ -116,8 +116,9 @@ pub(super) fn withheld_blocks(
             format!(
                 "Attestations are still signed, and blocks resume as soon as {leader} can read the \
                  chain. If another signer has this key, stop it first. Check that octez-node is \
-                 running and synced, and that it allows the RPCs of Quorate's nodes. Or switch to \
-                 another one by running this on every node in turn"
+                 running and synced, and that its access list allows the RPC for a block's \
+                 operations. Or switch to another one by running this on every node in turn, \
+                 starting with {leader}"
             ),
             "quorate setup --octez-node ADDRESS",
         ),

@@ -186,6 +186,8 @@ fn a_pause_is_followed_by_another_even_if_it_was_committed_late() {
         key.policy.chains = listed(resumes_at.get());
         assert_eq!(plan(&key, 399), None);
 
+        assert_eq!(gap_before(&key, Kind::Block, level(429)), None);
+
         let pause = gap_before(&key, Kind::Attestation, resumes_at).unwrap();
         let next = plan_observation(&key, CHAIN, pause, level(429), None).unwrap();
         assert_eq!(next.first_level, level(460));

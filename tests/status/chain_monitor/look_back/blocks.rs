@@ -76,6 +76,11 @@ async fn no_block_is_signed_between_two_pauses_r24() {
     resume(&playbook, 400).await;
     wait_for_first_level(&playbook.bakery, 1, 430).await;
 
+    // A block during the pause neither reads the chain nor prolongs the pause.
+    move_head(&playbook.bakery, 419).await;
+    let refusal = request_block(&playbook.bakery, 420).await.conflict();
+    assert!(refusal.contains("at level 430"), "{refusal}");
+
     move_head(&playbook.bakery, 429).await;
     request_block(&playbook.bakery, 430).await.conflict();
 
@@ -168,6 +173,31 @@ async fn a_lookup_that_keeps_failing_becomes_urgent_before_a_block_is_due_r24() 
 
     bakery.chain.facts().unstubbed_status = None;
     bakery.status(1, |status| !is_withholding(status)).await;
+}
+
+#[tokio::test]
+async fn a_failover_does_not_resolve_the_alert_r24() {
+    let mut playbook = signing_cluster(Curve::Ed25519).await;
+    let bakery = &playbook.bakery;
+    bakery.chain.facts().unstubbed_status = Some(403);
+    resume(&playbook, 150).await;
+    assert_withheld(bakery, 151, "403").await;
+    for id in 1..=3 {
+        bakery.status(id, is_withholding).await;
+    }
+    bakery.wait_for_mempool_polls().await;
+
+    let old_leader = bakery.world.leader().await;
+    playbook.bakery.world.kill(old_leader);
+    let bakery = &playbook.bakery;
+    let is_replaced = |status: &Status| status.leader.is_some_and(|id| id.0 != old_leader);
+    let status = bakery.status(old_leader % 3 + 1, is_replaced).await;
+    let new_leader = status.leader.unwrap().0;
+    let status = bakery.status(new_leader, is_replaced).await;
+    let name = status.node_name(status.leader.unwrap());
+    let advice = format!("as soon as {name} can read");
+    let is_its_own = |problem: &Problem| problem.fix.contains(&advice);
+    assert!(status.problems().iter().any(is_its_own), "{status:#?}");
 }
 
 #[tokio::test]
