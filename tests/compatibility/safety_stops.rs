@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use serde_json::Map;
 use test_kit::wait_for;
 use tokio::process::Command;
 
@@ -85,22 +86,31 @@ async fn switch_to(playbook: &mut Playbook, build: &Path) {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn a_damaged_stop_from_0_9_0_stays_in_force_and_closes_only_its_true_level_r49() {
+async fn a_damaged_stop_without_a_checksum_stays_in_force_and_closes_only_its_true_level_r49() {
     let mut playbook = Playbook::start().await;
-    switch_to(&mut playbook, &release_build("0.9.0")).await;
-    playbook.bakery.wait_for_mempool_polls().await;
-    playbook.bakery.other_signs(110);
-    playbook.wait_for_alarm(true).await;
+    playbook.detect_other_signer(110).await;
 
-    // That version's file has no checksum, so every node adopts the wrong level.
-    let file = playbook.bakery.world.node(1).data_dir().join("stops.json");
-    let is_saved = || async { file.exists() };
-    wait_for("stops.json", PATIENCE, is_saved).await.unwrap();
-    let stored = fs::read_to_string(&file).unwrap();
-    assert!(stored.contains(":110,"), "{stored}");
-    fs::write(&file, stored.replace(":110,", ":510,")).unwrap();
-    switch_to(&mut playbook, Path::new(quorate())).await;
+    // The first layout of the file had no checksum, so every node adopts the wrong level.
+    let world = &mut playbook.bakery.world;
+    for id in 1..=3 {
+        let file = world.node(id).data_dir().join("stops.json");
+        let is_saved = || async { file.exists() };
+        wait_for("stops.json", PATIENCE, is_saved).await.unwrap();
+    }
+    for id in 1..=3 {
+        shut_down(world, id).await;
+    }
+    for id in 1..=3 {
+        let file = world.node(id).data_dir().join("stops.json");
+        let stored = fs::read_to_string(&file).unwrap();
+        assert!(stored.contains(":110,"), "{stored}");
+        let mut damaged: Map<_, _> =
+            serde_json::from_str(&stored.replace(":110,", ":510,")).unwrap();
+        damaged.remove("checksum").unwrap();
+        fs::write(&file, serde_json::to_vec(&damaged).unwrap()).unwrap();
+        world.start(id);
+    }
+    world.ready().await;
 
     playbook.wait_for_watermarks(110).await;
     playbook.wait_for_alarm(true).await;

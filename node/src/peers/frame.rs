@@ -22,17 +22,17 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, co
 use super::FORMAT;
 use super::transport::{CallError, PeerMessage, RequestKind, SNAPSHOT_MAX};
 
-/// A request's code is its index in this array, so new kinds must go at the end.
-const REQUEST_KINDS: [RequestKind; 9] = [
-    RequestKind::Hello,
-    RequestKind::Raft,
-    RequestKind::Snapshot,
-    RequestKind::Forward,
-    RequestKind::Join,
-    RequestKind::Watch,
-    RequestKind::LegacyFencing,
-    RequestKind::Announcement,
-    RequestKind::HelloDelta,
+/// The code of each request. A code never changes, and is never reused.
+const REQUEST_CODES: [(RequestKind, u8); 9] = [
+    (RequestKind::Hello, 0),
+    (RequestKind::Raft, 1),
+    (RequestKind::Snapshot, 2),
+    (RequestKind::Forward, 3),
+    (RequestKind::Join, 4),
+    (RequestKind::Watch, 5),
+    (RequestKind::LegacyFencing, 6),
+    (RequestKind::Announcement, 7),
+    (RequestKind::HelloDelta, 8),
 ];
 
 // Response codes. The body of an error response is the error's text.
@@ -82,7 +82,7 @@ impl Header {
             ));
         }
 
-        let Some(&kind) = REQUEST_KINDS.get(usize::from(self.code)) else {
+        let Some(&(kind, _)) = REQUEST_CODES.iter().find(|(_, code)| *code == self.code) else {
             return Err(format!("unknown request code {}", self.code));
         };
         if self.length > body_max(kind) {
@@ -160,12 +160,11 @@ pub(super) async fn write_request(
     kind: RequestKind,
     message: &PeerMessage,
 ) -> io::Result<()> {
-    let code = REQUEST_KINDS
+    let code = REQUEST_CODES
         .iter()
-        .position(|candidate| *candidate == kind)
-        .and_then(|index| u8::try_from(index).ok())
+        .find(|(candidate, _)| *candidate == kind)
         // A kind that is missing from the array gets a code that the peer rejects as unknown.
-        .unwrap_or(u8::MAX);
+        .map_or(u8::MAX, |(_, code)| *code);
     write_frame(writer, code, id, message.boot, &message.body).await
 }
 
@@ -200,4 +199,35 @@ async fn write_frame(
     writer.write_u64_le(boot.counter).await?;
     writer.write_all(&boot.nonce).await?;
     writer.write_all(body).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two nodes of the same build would agree on any numbering, so no other test notices a change.
+    #[tokio::test]
+    async fn request_codes_never_change_r34() {
+        let message = PeerMessage {
+            boot: Boot::default(),
+            body: Vec::new(),
+        };
+
+        for (kind, code) in [
+            (RequestKind::Hello, 0),
+            (RequestKind::Raft, 1),
+            (RequestKind::Snapshot, 2),
+            (RequestKind::Forward, 3),
+            (RequestKind::Join, 4),
+            (RequestKind::Watch, 5),
+            (RequestKind::Announcement, 7),
+            (RequestKind::HelloDelta, 8),
+        ] {
+            let mut frame = Vec::new();
+            write_request(&mut frame, 1, kind, &message).await.unwrap();
+
+            let header = Header::read(&mut frame.as_slice()).await.unwrap();
+            assert_eq!((header.code, header.request_kind()), (code, Ok(kind)));
+        }
+    }
 }

@@ -1,58 +1,32 @@
-//! The leader keeps entries that a member can't read out of the log.
+//! The leader activates a log format that the stored state already needs.
 
-use raft_store::replica::CommitError;
-use rules::ClusterId;
-use rules::command::OperatorCommand;
+use rules::command::{ApplyOutcome, OperatorCommand, REDUNDANT_BAKERS_FORMAT};
+use test_kit::wait_for;
 use tezos::{Curve, SecretKey};
 
-use super::world::{World, deadline};
-use crate::cluster::state::log_format::activate_format_for_forwarded;
+use super::world::{TIMEOUT, World, deadline};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forwarded_command_is_proposed_only_if_every_member_can_read_it() {
+async fn stored_redundant_bakers_activate_their_format_r36() {
     let world = World::bootstrapped().await;
-    let leader = world.leader().await;
-    let [outdated, _] = world.peers_of(leader);
-    let mut view = world
-        .wait_for_view(leader, "the peer's hello", |view| {
-            let peer = view.peers.get(&outdated);
-            view.voters.contains(&outdated) && peer.is_some_and(|peer| peer.hello.is_some())
-        })
-        .await;
-    let peer = view.peers.get_mut(&outdated).unwrap();
-    peer.hello.as_mut().unwrap().formats = vec![1];
-
-    // Stop the background tasks, which would overwrite the edited view.
-    let node = &world.nodes[&leader];
-    let context = &node.0.context;
-    context.tasks.shutdown().await;
-    context.view.send_replace(view);
-    let replica = node.replica().unwrap();
-
-    // Redundant bakers call for format 3, but format 1 can express the command.
-    let mut readable = world.enrollment();
-    let OperatorCommand::Enroll(enrollment) = &mut readable else {
+    let mut command = world.enrollment();
+    let OperatorCommand::Enroll(enrollment) = &mut command else {
         panic!("expected an enrollment");
     };
     for _ in 0..2 {
         let baker = SecretKey::generate(Curve::Ed25519).unwrap();
-        enrollment
-            .policy
-            .authorized_keys
-            .push(baker.public_key().clone());
+        let authorized_keys = &mut enrollment.policy.authorized_keys;
+        authorized_keys.push(baker.public_key().clone());
     }
-    assert_eq!(
-        activate_format_for_forwarded(context, replica, &readable, deadline()).await,
-        Ok(())
-    );
 
-    let unreadable = OperatorCommand::LostCluster {
-        id: ClusterId([7; 16]),
-        add: Box::default(),
-        signed: Vec::new(),
+    // `Cluster::propose` would activate the format first, which a stored log may not have done.
+    let replica = world.nodes[&world.leader().await].replica().unwrap();
+    let committed = replica.propose(command, deadline()).await.unwrap();
+    assert_eq!(committed.outcome, ApplyOutcome::Applied { generation: 1 });
+
+    let is_active = || async {
+        let mut replicas = world.nodes.values().map(|node| node.replica().unwrap());
+        replicas.all(|replica| replica.state().format == REDUNDANT_BAKERS_FORMAT)
     };
-    assert_eq!(
-        activate_format_for_forwarded(context, replica, &unreadable, deadline()).await,
-        Err(CommitError::NotLeader { leader: None })
-    );
+    wait_for("log format 3", TIMEOUT, is_active).await.unwrap();
 }
