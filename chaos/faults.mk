@@ -17,11 +17,8 @@ FOR ?= 1h
 # `make chaos` writes this page up to the heading of the soak test, and `make chaos-long SOAK=yes` writes the rest.
 RELIABILITY := docs/dev/reliability.md
 SOAK_SECTION := /^\#\# Soak test$$/,$$
-# The soak test upgrades from the release before this version.
-SOAK_FROM := $(lastword $(filter-out $(VERSION),$(ALL_RELEASES)))
 
-# See EARLIER_VERSION in chaos/src/operator.rs.
-OPERATOR_RELEASE = $(call earlier-builds,0.6.0)
+OPERATOR_RELEASE = $(call earlier-builds,$(PREVIOUS_RELEASE))
 
 .PHONY: recordings chaos chaos-sim chaos-many chaos-traitor chaos-mutants chaos-operator chaos-long mutants fuzz test-hsm test-witness
 
@@ -77,7 +74,7 @@ chaos-long: build deb
 	@deploy/prerequisites.sh test-all
 	@rm -rf $(CHAOS_OUT)/package $(CHAOS_OUT)/soak.md && mkdir -p $(CHAOS_OUT)
 	@dpkg-deb --extract target/package/quorate_$(VERSION)-*.deb $(CHAOS_OUT)/package
-	@earlier=$$(tests/scripts/earlier-build.sh $(SOAK_FROM)) && \
+	@earlier=$$(tests/scripts/earlier-build.sh $(PREVIOUS_RELEASE)) && \
 	$(CHAOS) long $(FOR) --seed $(SEED) --soak-from "$$earlier" --program $(CHAOS_OUT)/package/usr/bin/quorate; \
 	status=$$?; [ -e $(CHAOS_OUT)/soak.md ] && $(call publish-reliability,$(RELIABILITY),$(CHAOS_OUT)/soak.md) && exit $$status
 else

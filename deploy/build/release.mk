@@ -6,8 +6,8 @@ RELEASED := tests/released/$(VERSION)
 RELEASE_TABLE := tests/compatibility/releases.txt
 # The versions in that table, oldest first.
 ALL_RELEASES := $(shell awk '/^[0-9a-f]/ { print $$1 }' $(RELEASE_TABLE))
-# The commit of the oldest numbered version. CHANGELOG.md names it, because the nodes of older builds must all stop for the upgrade.
-OLDEST_ROLLING_UPGRADE := $(shell awk '/^[0-9]+\./ { print $$2; exit }' $(RELEASE_TABLE))
+# The oldest version that can run beside this one.
+PREVIOUS_RELEASE := $(firstword $(ALL_RELEASES))
 
 .PHONY: deb deb-arm64 dist check-dist test-dist ci publish test-install test-ansible test-compose test-kubernetes released
 

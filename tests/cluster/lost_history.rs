@@ -11,7 +11,7 @@ use tezos::{Curve, Kind};
 
 use super::damage::{failed_start, finding};
 use crate::support::bakery::Bakery;
-use crate::support::builds::release_build;
+use crate::support::builds::previous_release;
 use crate::support::ops_port::wait_for_metric;
 use crate::support::restart::{restart, shut_down};
 use crate::support::world::{CHAIN, Outcome, World, attestation, level_round};
@@ -201,11 +201,11 @@ async fn only_new_messages_far_below_a_known_head_are_refused_r51() {
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn an_older_follower_relays_the_refusal_r51() {
+#[ignore = "needs the previous release"]
+async fn a_follower_of_the_previous_release_relays_the_refusal_r51() {
     let mut bakery = bakery_at_level_100().await;
     let follower = bakery.world.followers().await[0];
-    restart(&mut bakery.world, follower, &release_build("0.8.0")).await;
+    restart(&mut bakery.world, follower, &previous_release()).await;
     move_head(&bakery, 110).await;
 
     let refusal = request(&bakery, follower, Kind::Block, 105)

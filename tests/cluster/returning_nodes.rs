@@ -17,10 +17,10 @@ use test_kit::wait_for;
 use tezos::Curve;
 use tokio::time::sleep;
 
-use crate::support::builds::release_build;
+use crate::support::builds::previous_release;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{
-    Outcome, PATIENCE, World, attestation, level_round, plan, sign_with_retry,
+    Outcome, PATIENCE, World, attestation, level_round, plan, quorate, sign_with_retry,
 };
 
 /// The last level that the lost cluster signs. No backup contains it.
@@ -109,13 +109,16 @@ async fn assert_stop_without_signing(world: &mut World, mut running: Vec<u64>) {
 
 #[tokio::test]
 async fn returning_nodes_of_a_lost_cluster_stop_r39() {
-    assert_old_nodes_are_fenced(World::of(&[Curve::Ed25519]).await).await;
+    assert_old_nodes_are_fenced(World::of(&[Curve::Ed25519]).await, quorate().as_ref()).await;
 }
 
-async fn assert_old_nodes_are_fenced(mut world: World) {
+async fn assert_old_nodes_are_fenced(mut world: World, recovering_program: &Path) {
     let backup = lose_cluster(&mut world).await;
     let keys = world.node(1).data_dir().join("keys");
-    let new = NewNode::start(11, world.dir(), &keys, &[]).await;
+    let mut process = configure(11, world.dir());
+    process.program = recovering_program.to_owned();
+    let member = process.run(&["init"]).await.unwrap();
+    let new = NewNode::start_with_keys(process, member, &keys).await;
     recover(&new, &backup).await;
 
     let before = wait_for_old_nodes(&new, 3).await;
@@ -198,34 +201,48 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
     // Without the key, the new node cannot prove that it has recovered the cluster.
     let keys = world.dir().join("no-keys");
     fs::create_dir(&keys).unwrap();
-    assert_running_old_node_is_reported(&mut world, &keys).await;
+
+    let backup = lose_cluster(&mut world).await;
+    let new = NewNode::start(11, world.dir(), &keys, &[]).await;
+    recover(&new, &backup).await;
+
+    // Depending on timing, the old node may have saved its last signature. With that proof, the new
+    // cluster would disable the key and report another signer instead of an old node.
+    let proof = world.node(1).data_dir().join("last-signed.json");
+    if proof.exists() {
+        fs::remove_file(proof).unwrap();
+    }
+
+    world.start(1);
+    let check = || async {
+        let warnings = status(&new).await.warnings.join("\n");
+        if warnings.contains("switch it off now") {
+            Ok(())
+        } else {
+            Err(warnings)
+        }
+    };
+    wait_for("a warning", PATIENCE, check).await.unwrap();
+
+    let first = world.cluster.node(1).unwrap();
+    assert!(first.try_wait().unwrap().is_none());
 }
 
-/// This version doesn't understand fencing orders.
 #[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn an_old_node_of_an_earlier_version_is_shown_r39() {
-    let earlier = release_build("0.1.0");
+#[ignore = "needs the previous release"]
+async fn returning_nodes_of_the_previous_release_stop_r39() {
     let plan = Plan {
-        program: earlier,
+        program: previous_release(),
         ..plan(&[Curve::Ed25519])
     };
-    let mut world = World::create(plan, |_node| {}).await;
-    let keys = world.node(1).data_dir().join("keys");
-    assert_running_old_node_is_reported(&mut world, &keys).await;
+    let world = World::create(plan, |_node| {}).await;
+    assert_old_nodes_are_fenced(world, quorate().as_ref()).await;
 }
 
-/// Version 0.6.0 predates cluster announcements, so it needs a different message than 0.7.0.
 #[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn an_old_node_of_an_earlier_version_stops_r39() {
-    for version in ["0.6.0", "0.7.0"] {
-        let plan = Plan {
-            program: release_build(version),
-            ..plan(&[Curve::Ed25519])
-        };
-        assert_old_nodes_are_fenced(World::create(plan, |_node| {}).await).await;
-    }
+#[ignore = "needs the previous release"]
+async fn the_previous_release_stops_returning_nodes_r39() {
+    assert_old_nodes_are_fenced(World::of(&[Curve::Ed25519]).await, &previous_release()).await;
 }
 
 #[tokio::test]
@@ -295,33 +312,6 @@ async fn repeated_announcements_are_logged_once_and_do_not_stop_signing_r12() {
         !log.contains("peer connection") && !log.contains("peer port"),
         "{log}"
     );
-}
-
-async fn assert_running_old_node_is_reported(world: &mut World, keys: &Path) {
-    let backup = lose_cluster(world).await;
-    let new = NewNode::start(11, world.dir(), keys, &[]).await;
-    recover(&new, &backup).await;
-
-    // Depending on timing, the old node may have saved its last signature. With that proof, the new
-    // cluster would disable the key and report another signer instead of an old node.
-    let proof = world.node(1).data_dir().join("last-signed.json");
-    if proof.exists() {
-        fs::remove_file(proof).unwrap();
-    }
-
-    world.start(1);
-    let check = || async {
-        let warnings = status(&new).await.warnings.join("\n");
-        if warnings.contains("switch it off now") {
-            Ok(())
-        } else {
-            Err(warnings)
-        }
-    };
-    wait_for("a warning", PATIENCE, check).await.unwrap();
-
-    let first = world.cluster.node(1).unwrap();
-    assert!(first.try_wait().unwrap().is_none());
 }
 
 fn change_port(config: &Path, from: u16, to: u16) {

@@ -1,17 +1,21 @@
 //! Scripts written for a release keep working, with the same exit codes.
 //!
-//! `tests/invocations` contains one script per release. Running a script against its own release
+//! `tests/invocations` contains one script per topic. Running them against the newest release
 //! proves that the expectations are real, and `tests/scripts/check-released.sh` prevents later
 //! edits.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::builds::release_build;
+use test_kit::releases::Release;
+
 use crate::support::world::{directory, quorate};
 
-macro_rules! release_scripts {
-    ($($test:ident: $script:literal of $version:literal,)*) => {
+macro_rules! frozen_scripts {
+    ($($test:ident: $script:literal,)*) => {
+        const SCRIPTS: &[&str] = &[$($script),*];
+
         mod current_build_passes {
             $(#[test]
             #[ignore = "needs Node.js and user namespaces"]
@@ -22,15 +26,30 @@ macro_rules! release_scripts {
 
         mod release_passes {
             $(#[test]
-            #[ignore = "in test-all; needs older releases, Node.js and user namespaces"]
+            #[ignore = "in test-all; needs a release, Node.js and user namespaces"]
             fn $test() {
-                super::run_on_release(concat!("invocations/", $script), $version);
+                super::run_on_release(concat!("invocations/", $script));
             })*
         }
     };
 }
 
-test_kit::with_release_scripts!(release_scripts);
+frozen_scripts! {
+    cached_key: "cached-key.sh",
+    commands: "commands.sh",
+    key_split: "key-split.sh",
+    old_signer: "old-signer.sh",
+    recovery: "recovery.sh",
+    safety_stops: "safety-stops.sh",
+}
+
+#[test]
+fn every_frozen_script_has_a_test_r34() {
+    for entry in fs::read_dir(tests_dir().join("invocations")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        assert!(SCRIPTS.contains(&name.as_str()), "add {name} to this file");
+    }
+}
 
 #[test]
 #[ignore = "needs Node.js and user namespaces"]
@@ -51,15 +70,18 @@ fn run_on_current_build(script: &str) {
 }
 
 /// A release gets a second attempt, because one pass proves the expectations, and a race in a
-/// released binary can't be fixed. In 0.1.0, `key check` can pass just after an enrollment and
-/// then fail.
-fn run_on_release(script: &str, version: &str) {
-    let program = release_build(version);
+/// released binary can't be fixed.
+fn run_on_release(script: &str) {
+    let program = test_kit::require_ok("a release", Release::newest().binary());
     if let Err(first) = run_script(script, &program)
         && let Err(second) = run_script(script, &program)
     {
-        panic!("{script} failed twice with {version}:\n{first}\n{second}");
+        panic!("{script} failed twice:\n{first}\n{second}");
     }
+}
+
+fn tests_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests")
 }
 
 /// Runs a script, given by its path below `tests`, against `program`. The error is its output.
@@ -72,7 +94,7 @@ fn run_script(script: &str, program: &Path) -> Result<(), String> {
         in_namespaces("true").status().unwrap().success(),
     );
 
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests");
+    let tests = tests_dir();
     let dir = directory();
     let output = in_namespaces("bash")
         .arg(tests.join("compatibility/invocations/harness.sh"))

@@ -1,89 +1,15 @@
-//! R49: a safety stop holds if either the CLI or the node is newer than 0.8.0, and across
-//! upgrades and rollbacks.
+//! R49: a safety stop holds across upgrades and rollbacks.
 
 use std::fs;
 use std::path::Path;
 
 use serde_json::Map;
 use test_kit::wait_for;
-use tokio::process::Command;
 
-use crate::support::builds::release_build;
-use crate::support::playbook::{APPLY, MIGRATE, Playbook};
+use crate::support::builds::previous_release;
+use crate::support::playbook::{APPLY, Playbook};
 use crate::support::restart::{restart, shut_down};
 use crate::support::world::{PATIENCE, quorate};
-
-#[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn the_node_refuses_unsafe_commands_from_an_older_cli_r49() {
-    let playbook = Playbook::start().await;
-    let run = async |command: &str| {
-        let output = Command::new(release_build("0.8.0"))
-            .args(playbook.arguments(command))
-            .arg("--config")
-            .arg(playbook.bakery.world.node(2).config())
-            .output()
-            .await
-            .unwrap();
-        (
-            output.status.success(),
-            String::from_utf8(output.stderr).unwrap(),
-        )
-    };
-    let is_refused = async |command: &str, reason: &str| {
-        let (succeeded, output) = run(command).await;
-        assert!(!succeeded && output.contains(reason), "{command}: {output}");
-    };
-
-    is_refused("key edit $KEY --add-chain mainnet=5", "preflight check").await;
-    is_refused(
-        "watermarks raise $KEY --chain $CHAIN --level 1000",
-        "cannot be undone",
-    )
-    .await;
-
-    playbook.detect_other_signer(110).await;
-    is_refused(APPLY, "another signer was using it").await;
-    playbook.wait_for_alarm(true).await;
-
-    playbook.succeeds(1, "key enable $KEY").await;
-    assert!(run("key disable $KEY").await.0);
-    is_refused(APPLY, "safety stop").await;
-    is_refused(MIGRATE, "safety stop").await;
-
-    playbook.attest_elsewhere(150, 0);
-    playbook.bakery.chain.facts().level = 161;
-    is_refused(
-        "key enroll $KEY --watermarks $CHAIN=149",
-        "that level again",
-    )
-    .await;
-    assert!(run("key enroll $KEY --watermarks $CHAIN=150").await.0);
-}
-
-#[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn a_stop_survives_a_rollback_and_the_cli_enforces_it_r49() {
-    let mut playbook = Playbook::start().await;
-    playbook.detect_other_signer(110).await;
-
-    for id in 1..=3 {
-        restart(&mut playbook.bakery.world, id, &release_build("0.8.0")).await;
-        playbook.wait_for_alarm(true).await;
-        playbook
-            .is_refused(3, APPLY, "another signer was using it")
-            .await;
-    }
-
-    playbook.succeeds(1, "key enable $KEY").await;
-    assert!(playbook.bakery.policy().await.enabled);
-}
-
-async fn switch_to(playbook: &mut Playbook, build: &Path) {
-    for id in 1..=3 {
-        restart(&mut playbook.bakery.world, id, build).await;
-    }
-}
 
 #[tokio::test]
 async fn a_damaged_stop_without_a_checksum_stays_in_force_and_closes_only_its_true_level_r49() {
@@ -123,8 +49,8 @@ async fn a_damaged_stop_without_a_checksum_stays_in_force_and_closes_only_its_tr
 }
 
 #[tokio::test]
-#[ignore = "in test-all; needs older releases"]
-async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49() {
+#[ignore = "needs the previous release"]
+async fn the_reason_for_a_stop_survives_a_rollback_and_an_upgrade_r49() {
     let mut playbook = Playbook::start().await;
 
     // Once the alarm is acknowledged, only `stops.json` says who stopped the key.
@@ -136,7 +62,7 @@ async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49()
         shut_down(world, id).await;
     }
     for id in 1..=3 {
-        world.cluster.node(id).unwrap().program = release_build("0.9.0");
+        world.cluster.node(id).unwrap().program = previous_release();
         world.start(id);
     }
     world.ready().await;
@@ -146,7 +72,9 @@ async fn the_reason_for_a_stop_survives_a_rollback_to_0_9_0_and_an_upgrade_r49()
 
     playbook.succeeds(1, "key enable $KEY").await;
     playbook.succeeds(1, "key disable $KEY").await;
-    switch_to(&mut playbook, Path::new(quorate())).await;
+    for id in 1..=3 {
+        restart(&mut playbook.bakery.world, id, Path::new(quorate())).await;
+    }
     playbook.is_refused(2, APPLY, "as a safety stop").await;
     playbook.attest_elsewhere(200, 0);
     playbook.bakery.chain.facts().level = 220;

@@ -379,27 +379,6 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
-async fn the_rotation_recipe_of_0_7_0_still_works() {
-    let mut host = BakerHost::new();
-    let (baker, hash) = key(Curve::P256);
-    let new = prepare_keys(&host);
-    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
-    host.start("packages", &hash).await;
-    connect::enroll(&host, &hash, "$WALLET");
-    host.paste("quorate connect 127.0.0.2 --yes");
-
-    let variables = format!(
-        "YES=--yes NODE=127.0.0.2 REQUEST_KEY=$(quorate connect --request-key) MANAGER={hash} "
-    );
-    for block in include_str!("baker_host/rotation-0.7.0.txt").split("\n\n") {
-        host.paste(&block.replace("YES= ", &variables));
-        assert!(host.attest(1).ends_with("quorate"), "{block}");
-    }
-    activate(&host, &new);
-}
-
-#[tokio::test]
-#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_is_ready_only_once_it_has_loaded_its_new_keys() {
     let mut host = BakerHost::new();
     let (baker, hash) = key(Curve::Ed25519);

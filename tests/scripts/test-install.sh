@@ -21,16 +21,12 @@ newer=${3:+$(realpath "$3")}
 dpkg-deb --extract "$package" "$dir/package"
 manual=$dir/package/usr/share/doc/quorate
 page=$manual/install.md
-if [ "$way" = by-hand ]; then
-	# The manual steps were in install.md before version 0.3.0, and in by-hand.md up to 0.8.0.
-	for name in by-hand manual-install; do [ ! -e "$manual/$name.md" ] || page=$manual/$name.md; done
-fi
+[ "$way" != by-hand ] || page=$manual/manual-install.md
 healthy='^Fault tolerance: 1 node[.]$'
 
-# Prints the first code block of step N, or fails if there is none. A step starts with a numbered heading, or with a bold
-# number in the older packages that the upgrade test installs.
+# Prints the first code block of step N, or fails if there is none. A step starts with a numbered heading.
 step() {
-	awk -v step="^(###? |[*][*])$1[.] " '$0 ~ step { found = 1 } found && /^```$/ { exit } found && inside { print } found && /^```sh$/ { inside = 1 }' \
+	awk -v step="^## $1[.] " '$0 ~ step { found = 1 } found && /^```$/ { exit } found && inside { print } found && /^```sh$/ { inside = 1 }' \
 		"$page" | grep .
 }
 
@@ -40,8 +36,8 @@ started=$(date +%s)
 octez=${way/firewalls/packages}
 install_octez "${octez/by-hand/packages}"
 
-# Adds --yes to the commands that would prompt. Older manuals have a variable for it.
-confirmed() { sed -E 's/ [$]YES//; s/quorate (key enroll|connect) /&--yes /'; }
+# Adds --yes to the commands that would prompt.
+confirmed() { sed -E 's/quorate (key enroll|connect) /&--yes /'; }
 
 follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/out
 	local number=$1 input=/dev/null
@@ -75,18 +71,11 @@ by_hand() {
 	client import secret key requests $request_secret
 	follow 1 baker
 	for number in 1 2 3 4 5; do follow "$number" n1 n2 n3; done
-	# Up to 0.6.0, the load balancer came first.
-	for number in 6 7; do
-		if step $number | grep -q 'key enroll'; then
-			follow $number n1
-			# The second pattern is for versions up to 0.7.0. Version 0.1.0 needed a moment to report it.
-			tail -n 1 "$dir/out" | grep -e "$healthy" -e '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
-		else
-			follow $number baker
-		fi
-	done
+	follow 6 n1
+	tail -n 1 "$dir/out" | grep "$healthy"
+	follow 7 baker
 
-	# The oldest packages that can be upgraded leave the baker to the operator.
+	# During an upgrade, this test requests the signatures itself.
 	[ -z "$newer" ] || return 0
 	start_chain
 	on baker '. /chain/way; timeout 120 systemctl restart $BAKER'

@@ -15,7 +15,7 @@ fn check_lists_the_most_severe_problem_first_r24() {
     };
 
     site.set_attested(true);
-    site.run(2, "doctor").exits_with(
+    site.run(2, "check").exits_with(
         1,
         "... 1. [slashing risk] Another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...",
     );

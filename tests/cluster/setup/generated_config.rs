@@ -8,7 +8,7 @@ use tezos::sanitize::shell_quote;
 
 use super::connect::{CONNECT, start_balancer, wait_until};
 use super::site::{Site, UNATTENDED_SETUP};
-use crate::support::builds::release_build;
+use crate::support::builds::previous_release;
 
 const FOLLOW: &str = "connect --follow >follow.log 2>&1 &";
 const LEVEL: u32 = 8_012_371;
@@ -282,9 +282,9 @@ fn check_never_approves_a_file_that_has_failed_to_load() {
 }
 
 #[test]
-#[ignore = "in test-all; needs HAProxy and older releases"]
-fn the_load_balancer_survives_a_rollback_to_0_9_and_another_upgrade() {
-    let program = shell_quote(release_build("0.9.0"));
+#[ignore = "needs HAProxy and the previous release"]
+fn the_load_balancer_survives_a_rollback_and_another_upgrade() {
+    let program = shell_quote(previous_release());
     let released_connect = format!("{program} --config node.toml {CONNECT}");
     let site = single_node();
     site.write(5, "haproxy.local.cfg", ADDITION);

@@ -23,11 +23,6 @@ printed '"code":"node_downgraded"'
 expect 1 quorate -c n1/node.toml setup --yes
 printed 'Reinstall the newer version'
 
-# After the newer version is reinstalled, the log still ends with the error of 0.7.0.
-sed -i 's/the data is in format.*/format 2 is unknown, and this version reads format 1/' n1/node.log
-expect 1 quorate -c n1/node.toml check --json
-printed '"code":"node_downgraded"'
-
 # No version writes format 0.
 start_with_format 0
 expect 1 quorate -c n1/node.toml check --json

@@ -1,40 +1,50 @@
 //! Access to earlier releases: their binaries, and the interfaces and stored data that
 //! `tests/released` records.
 
-mod table;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-include!(concat!(env!("OUT_DIR"), "/release_scripts.rs"));
-
-/// What a test needs if it names a version. CI compiles only the newest release, so `run-tests`
-/// fails such a test unless it is in `make test-all`.
-pub const OLDER_RELEASES: &str = "older releases";
-
-/// Returns the versions from which a running cluster can be upgraded, oldest first.
-pub fn rolling_upgrade_versions() -> Vec<&'static str> {
-    let numbered = table::rows().filter(|(version, commit)| version != commit);
-    numbered.map(|(version, _)| version).collect()
+/// A row of `tests/compatibility/releases.txt`.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    pub version: &'static str,
+    commit: &'static str,
 }
 
-/// Returns the `quorate` of a release, where `tests/scripts/earlier-build.sh` puts it. The error says
-/// how to build it.
-pub fn binary(version: &str) -> Result<PathBuf, String> {
-    let Some((_, commit)) = table::rows().find(|(listed, _)| *listed == version) else {
-        panic!("{version} is missing from tests/compatibility/releases.txt");
-    };
+impl Release {
+    /// Returns the oldest release that can run beside this build, which is the one that CI compiles.
+    pub fn previous() -> Self {
+        Self::all().next().unwrap()
+    }
 
-    env::var_os("CACHE")
-        .map(|cache| Path::new(&cache).join(format!("quorate-{commit}")))
-        .filter(|binary| binary.exists())
-        .ok_or_else(|| {
-            format!(
-                "select this test with `make test RELEASES={version} ONLY=...` to build {version}, \
-                 or with `make test-all ONLY=...` to build every release"
-            )
+    /// Returns the last release. It differs from [`Self::previous`] only until the first change after
+    /// a release.
+    pub fn newest() -> Self {
+        Self::all().last().unwrap()
+    }
+
+    /// Returns its `quorate`, where `tests/scripts/earlier-build.sh` puts it. The error says how to
+    /// build it.
+    pub fn binary(self) -> Result<PathBuf, String> {
+        let Self { version, commit } = self;
+        env::var_os("CACHE")
+            .map(|cache| Path::new(&cache).join(format!("quorate-{commit}")))
+            .filter(|binary| binary.exists())
+            .ok_or_else(|| {
+                format!("select this test with `make test RELEASES={version} ONLY=...` to build {version}")
+            })
+    }
+
+    fn all() -> impl Iterator<Item = Self> {
+        let lines = include_str!("../../compatibility/releases.txt").lines();
+        let rows = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+
+        rows.map(|row| match row.split_whitespace().collect::<Vec<_>>()[..] {
+            [version, commit] => Self { version, commit },
+            _ => panic!("releases.txt: expected a version and a commit, but found {row:?}"),
         })
+    }
 }
 
 /// Returns the folder of each released version.

@@ -140,9 +140,11 @@ impl Running {
 
     fn outcome_after_success(&self) -> io::Result<Outcome> {
         let needs = read_list(&needs(&self.log))?;
-        if let Some(missing) = needs.and_then(|needs| self.test.class.missing_attribute(&needs)) {
+        if let Some(needs) = needs
+            && !self.test.class.has_needs
+        {
             return Ok(Outcome::Failed(format!(
-                "mark this test with #[ignore = \"{missing}\"]"
+                "mark this test with #[ignore = \"needs {needs}\"]"
             )));
         }
         Ok(read_list(&skips(&self.log))?.map_or(Outcome::Passed, Outcome::Skipped))

@@ -4,8 +4,6 @@
 //! An end-to-end test that names none is in `make test-rest` unless it is in [`QUICK_END_TO_END`].
 //! Any other test that names none is in `make test`.
 
-use test_kit::releases::OLDER_RELEASES;
-
 /// The beginning of the name of every end-to-end test.
 const END_TO_END: &str = "e2e::";
 
@@ -83,16 +81,6 @@ impl Class {
         Ok(class)
     }
 
-    /// Returns the ignore reason that a test should have, if its own doesn't cover the `needs` that it
-    /// reported while running.
-    pub(crate) fn missing_attribute(self, needs: &str) -> Option<String> {
-        // Such a test could pass here with a cached binary, and then fail in CI.
-        if needs.contains(OLDER_RELEASES) && !(self.has_needs && self.suite == Suite::All) {
-            return Some(format!("in test-all; needs {needs}"));
-        }
-        (!self.has_needs).then(|| format!("needs {needs}"))
-    }
-
     fn parse(reason: &str) -> Result<Self, String> {
         let mut class = Self::PLAIN;
         for part in reason.split("; ") {
@@ -121,7 +109,7 @@ mod tests {
         for (reason, expected) in [
             ("needs root, FUSE", [true, false, true]),
             ("in test-rest", [false, true, true]),
-            ("in test-all; needs earlier releases", [false, false, true]),
+            ("in test-all; needs a release", [false, false, true]),
         ] {
             let class = Class::parse(reason).unwrap();
             let suites = [Suite::Quick, Suite::Rest, Suite::All];
@@ -156,24 +144,6 @@ mod tests {
 
         tests[1].1.suite = Suite::Rest;
         check(tests.into_iter()).unwrap_err();
-    }
-
-    #[test]
-    fn a_test_that_names_a_release_must_be_in_test_all() {
-        let missing = |reason, needs| Class::parse(reason).unwrap().missing_attribute(needs);
-
-        assert_eq!(
-            missing("in test-rest; needs older releases", OLDER_RELEASES).unwrap(),
-            "in test-all; needs older releases"
-        );
-        assert_eq!(
-            missing("in test-all; needs older releases", OLDER_RELEASES),
-            None
-        );
-        assert_eq!(
-            missing("needs the newest release", "the newest release"),
-            None
-        );
     }
 
     #[test]

@@ -12,8 +12,10 @@ use super::{
 };
 use crate::support::baker::Baker;
 use crate::support::bakery::Bakery;
+use crate::support::builds::previous_release;
 use crate::support::playbook::{MIGRATE, Playbook};
 use crate::support::raw;
+use crate::support::restart::restart;
 use crate::support::world::{CHAIN, Outcome, level_round, post};
 
 /// Returns a cluster that has taken its key over at level 100, but has yet to sign with it.
@@ -173,6 +175,21 @@ async fn a_lookup_that_keeps_failing_becomes_urgent_before_a_block_is_due_r24() 
 
     bakery.chain.facts().unstubbed_status = None;
     bakery.status(1, |status| !is_withholding(status)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the previous release"]
+async fn a_follower_of_the_previous_release_relays_a_withheld_block_r34() {
+    let mut playbook = signing_cluster(Curve::Ed25519).await;
+    let world = &mut playbook.bakery.world;
+    let follower = world.followers().await[0];
+    restart(world, follower, &previous_release()).await;
+    assert_eq!(world.followers().await[0], follower);
+
+    let bakery = &playbook.bakery;
+    bakery.chain.facts().unstubbed_status = Some(403);
+    move_head(bakery, 149).await;
+    assert_withheld(bakery, 150, "403").await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 #!/bin/bash
-# The invocations that Quorate 0.12.0 added or corrected, with the exit codes that it returned. Every later version must pass this script
-# unchanged, as well as the earlier ones. The functions are defined in tests/compatibility/invocations/harness.sh.
+# An unknown allowance, and a baker that names an old key which its wallet has cached.
+# This script is frozen, as CONTRIBUTING.md explains. Its functions are in tests/compatibility/invocations/harness.sh.
 
 # Two accounts from Octez's sandbox.
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx

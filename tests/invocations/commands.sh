@@ -1,6 +1,6 @@
 #!/bin/bash
-# Ordinary invocations of Quorate 0.8.0, with the exit codes that it returned. Every later version must pass this script unchanged.
-# The functions are defined in tests/compatibility/invocations/harness.sh.
+# The ordinary use of every command, from configuring a node to recovering a cluster.
+# This script is frozen, as CONTRIBUTING.md explains. Its functions are in tests/compatibility/invocations/harness.sh.
 
 chain=NetXdQprcVkpaWU
 # Accounts from Octez's sandbox.
@@ -260,7 +260,7 @@ expect 64 quorate --config n9/node.toml recover --address 127.0.0.9 --yes
 
 # Checks on the baker host
 eventually quorate check http://127.0.0.6:6732/$key
-expect 0 quorate doctor --all 127.0.0.6:6732
+expect 0 quorate check --all 127.0.0.6:6732
 expect 1 quorate check http://127.0.0.6:6732/$other_key
 expect 1 quorate check http://127.0.0.1:9
 expect 64 quorate check ftp://127.0.0.6

@@ -1,6 +1,6 @@
 #!/bin/bash
-# The invocations that Quorate 0.9.0 added or corrected, with the exit codes that it returned. Every later version must pass this script
-# unchanged, as well as the earlier ones. The functions are defined in tests/compatibility/invocations/harness.sh.
+# Safety stops, secrets in files, and levels far above the chain head.
+# This script is frozen, as CONTRIBUTING.md explains. Its functions are in tests/compatibility/invocations/harness.sh.
 
 chain=NetXdQprcVkpaWU
 # An account from Octez's sandbox.
