@@ -34,6 +34,7 @@ use std::time::Instant;
 use std::{env, io, thread};
 
 use parking_lot::Mutex;
+use test_kit::releases::Release;
 
 use crate::real::stale::{self, Scratch};
 use crate::results::results_dir;
@@ -63,7 +64,7 @@ pub struct Args {
     /// Executable to test [default: `quorate` in the same directory as this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Executable of Quorate 0.6.0, for upgrade steps [default: in `$CACHE`, which `make` sets]
+    /// Executable for `earlier` steps [default: the previous release, in the `$CACHE` that `make` sets]
     #[arg(long, value_name = "PATH")]
     earlier: Option<PathBuf>,
     /// Also keep the logs of runs that pass
@@ -73,10 +74,6 @@ pub struct Args {
     #[arg(long, hide = true, requires = "steps")]
     inside: bool,
 }
-
-/// The release in `earlier` steps. The verdicts excuse it for not detecting a competing cluster,
-/// which would hide real bugs in any later one.
-const EARLIER_VERSION: &str = "0.6.0";
 
 /// Plays the given steps, or those that the seeds generate.
 #[must_use]
@@ -108,7 +105,7 @@ impl Args {
     fn programs(&self) -> io::Result<Programs> {
         let default = env::current_exe()?.with_file_name("quorate");
         let tested = self.program.clone().unwrap_or(default);
-        let built = test_kit::releases::binary(EARLIER_VERSION).ok();
+        let built = Release::previous().binary().ok();
         let earlier = self.earlier.clone().or(built);
 
         Ok(Programs {
@@ -145,7 +142,8 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let needs_earlier = runs.iter().any(|(_, steps)| steps.has(Verb::Earlier));
     if needs_earlier && programs.earlier.is_none() {
         return Ok(test_kit::record_skip(&format!(
-            "no earlier program; use --earlier, or `make test RELEASES={EARLIER_VERSION} ONLY=...`"
+            "no earlier program; use --earlier, or `make test RELEASES={} ONLY=...`",
+            Release::previous().version
         )));
     }
     if let Some(reason) = run::missing_prerequisite() {

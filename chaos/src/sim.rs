@@ -41,7 +41,6 @@ pub mod mempool;
 pub mod nemesis;
 pub mod network;
 mod node_state;
-mod old_transport;
 pub mod operator;
 pub mod plan;
 mod probe;
@@ -63,7 +62,6 @@ pub mod theme;
 mod time;
 pub mod transport;
 pub mod trust;
-pub mod upgrade;
 pub mod world;
 
 pub use command::{Args, run};

@@ -88,7 +88,7 @@ const OPERATOR_RUNS: [(&str, &str); 12] = [
         "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 on 1,2,3; 6 wait 1",
     ),
     (
-        "version 0.6.0 is upgraded, lost and restored",
+        "the previous release is upgraded, lost and restored",
         "1 earlier 1,2,3; 2 script 1,2,3; 3 wait 1; 4 upgrade 1,2; 5 off 1,2,3; 6 setup-backup 4 @3; 7 restore 1,2 @3",
     ),
 ];
@@ -162,16 +162,10 @@ impl Scenario {
         let mut command = quorate_chaos();
         command.args(["operator", "--steps", steps]);
 
-        // An `earlier` step runs a release that CI doesn't compile.
-        let suite = if steps.contains("earlier") {
-            IN_ALL
-        } else {
-            IN_REST
-        };
         Self {
             name: format!("operator::{name}"),
             command,
-            ignore_reason: Some(format!("{suite}; needs root and HAProxy")),
+            ignore_reason: Some(format!("{IN_REST}; needs root and HAProxy")),
         }
     }
 

@@ -166,13 +166,6 @@ impl<'a> Operator<'a> {
             _ => return Ok(()),
         };
 
-        // Version 0.6.0 accepts a first level below the head, and upgrading doesn't undo that.
-        if matches!(step.verb, Verb::Apply | Verb::Edit)
-            && let Some(view) = self.lab.view(first).filter(|view| view.is_earlier)
-        {
-            self.lab.judge.lock().created.insert(view.cluster, 0);
-        }
-
         self.run(first, &arguments).map(drop)
     }
 
@@ -262,7 +255,7 @@ impl<'a> Operator<'a> {
         let before = self.lab.view(machine).map(|view| view.node);
         let output = self.run_setup(machine, &format!("--backup {backup}"))?;
 
-        let Some(after) = self.lab.view(machine).filter(|view| !view.is_earlier) else {
+        let Some(after) = self.lab.view(machine) else {
             return Ok(());
         };
         if !output.is_ok && before.as_ref() == Some(&after.node) {
@@ -360,13 +353,7 @@ impl<'a> Operator<'a> {
             return Ok(output.is_ok);
         }
 
-        if member.state().is_earlier {
-            // The earlier release may be unable to read a later one's data.
-            joiner.change_disk(None, true)?;
-            joiner.power(true)?;
-        } else {
-            joiner.restart(false)?;
-        }
+        joiner.restart(member.state().is_earlier)?;
         Ok(self.run(joiner, arguments)?.is_ok)
     }
 

@@ -22,8 +22,7 @@ impl Operator<'_> {
         machine: &Machine,
         command: impl FnOnce() -> io::Result<CommandOutput>,
     ) -> io::Result<CommandOutput> {
-        // Earlier releases are known to recover beside an old signer.
-        if !self.old_signers.contains_key(&machine.number) || machine.state().is_earlier {
+        if !self.old_signers.contains_key(&machine.number) {
             return command();
         }
 

@@ -1,8 +1,7 @@
 //! Extracts the recommended actions from errors and from the output of `quorate check`.
 //!
 //! A finding's code is used where it determines the action. The rest has to match on wording:
-//! refused commands all exit with code 1, the `rival` code has several different fixes, and version
-//! 0.6.0 has no `check --json`.
+//! refused commands all exit with code 1, and the `rival` code has several different fixes.
 
 use serde_json::Value;
 
@@ -54,8 +53,7 @@ const PHRASES: &[(&str, Advice)] = &[
 const SWITCH_OFF_PHRASES: [&str; 3] =
     ["switch it off", "switch that one off", "shut this one down"];
 
-/// Returns the advice of `quorate check`. Version 0.6.0 has no `--json`, and a check that can't
-/// finish only prints an error.
+/// Returns the advice of `quorate check`. A check that can't finish only prints an error.
 pub(super) fn advice_in_check(output: &str) -> Vec<Advice> {
     let json = output
         .lines()
@@ -96,13 +94,8 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
 
 /// Returns the advice in `text`, in order of appearance.
 pub(super) fn advice_in(text: &str) -> Vec<Advice> {
-    // Version 0.6.0 keeps quoting the replies to past requests for a day.
-    let parts = text
-        .split("\n\n")
-        .filter(|part| !part.contains("A request got no signature"));
-
     let mut all = Vec::new();
-    for part in parts {
+    for part in text.split("\n\n") {
         let part = part.split_whitespace().collect::<Vec<_>>().join(" ");
         for (index, separator) in part.match_indices([' ', '`', '/']) {
             let (before, rest) = part.split_at(index.saturating_add(separator.len()));

@@ -40,7 +40,6 @@ struct SignatureRecord {
     /// The signing node, the members that it could reach, and any that have since replicated their
     /// log.
     side: BTreeSet<Node>,
-    is_earlier: bool,
 }
 
 #[derive(Debug, Default)]
@@ -49,8 +48,6 @@ pub(super) struct Judge {
     pub(super) views: BTreeMap<u8, View>,
     /// The machines that reach their peers.
     pub(super) connected: BTreeSet<u8>,
-    /// The machines with the earlier program.
-    pub(super) earlier: BTreeSet<u8>,
     pub(super) known: BTreeMap<Node, NodeKnowledge>,
     /// For each cluster, a level from before it existed.
     pub(super) created: BTreeMap<String, u32>,
@@ -108,7 +105,7 @@ impl Judge {
                 replications.push((one.node.clone(), other.node.clone()));
             }
             // A fenced node hands over its member list when it stops.
-            if self.can_fence(one, other) && !other.is_earlier {
+            if self.can_fence(one, other) {
                 handovers.push((one.node.clone(), other.members.clone()));
             }
         }
@@ -164,10 +161,7 @@ impl Judge {
     }
 
     fn can_fence(&self, one: &View, other: &View) -> bool {
-        self.signs_from(one).is_some()
-            && self.supports_fencing
-            && !one.is_earlier
-            && self.has_recovered(one, other)
+        self.signs_from(one).is_some() && self.supports_fencing && self.has_recovered(one, other)
     }
 
     fn has_recovered(&self, one: &View, other: &View) -> bool {
@@ -237,7 +231,6 @@ impl Judge {
                     .iter()
                     .map(|view| view.node.clone())
                     .collect(),
-                is_earlier: self.side_runs_earlier_release(signer),
             };
             self.signed.insert(level, signature);
             self.outcome.levels = self.signed.len();
@@ -291,8 +284,6 @@ impl Judge {
                     .filter_map(|view| self.contact_time(informed, view))
                     .max();
                 InformedNode {
-                    is_lost: side.iter().any(|view| self.has_recovered(view, informed)),
-                    can_fence: self.can_fence(informed, signer),
                     contact_time: contact_time.map(|time| time.saturating_sub(waited)),
                 }
             })
@@ -311,8 +302,6 @@ impl Judge {
                 .created
                 .get(&signer.cluster)
                 .is_some_and(|created| level < *created),
-            first_is_earlier: first.is_earlier,
-            second_is_earlier: self.side_runs_earlier_release(signer),
             second_age,
             informed_nodes,
         }
@@ -325,14 +314,6 @@ impl Judge {
             .filter(|other| other.node != signer.node && signer.reaches(other))
             .chain([signer])
             .collect()
-    }
-
-    fn side_runs_earlier_release(&self, signer: &View) -> bool {
-        let mut machines = signer
-            .reachable
-            .iter()
-            .filter_map(|member| signer.members.get(member));
-        signer.is_earlier || machines.any(|machine| self.earlier.contains(machine))
     }
 }
 

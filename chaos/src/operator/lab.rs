@@ -119,7 +119,6 @@ impl Lab {
 
         let mut judge = self.judge.lock();
         judge.connected = self.machines_where(State::reaches_peers);
-        judge.earlier = self.machines_where(|state| state.is_earlier);
         judge.update(self.supports_fencing());
     }
 

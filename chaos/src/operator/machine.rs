@@ -27,7 +27,7 @@ pub(super) const SIGNER: &str = "http://127.0.0.1:20190";
 #[derive(Clone, Debug)]
 pub(super) struct Programs {
     pub(super) tested: PathBuf,
-    /// Version 0.6.0.
+    /// The previous release.
     pub(super) earlier: Option<PathBuf>,
 }
 

@@ -17,7 +17,7 @@ impl Operator<'_> {
         let error = self.errors.remove(&machine.number).unwrap_or_default();
         let mut advice = advice_in(&error);
         if let Some(output) = checked {
-            self.record_output(machine, check_arguments(machine), &output);
+            self.record_output(machine, "check --json", &output);
             self.errors.remove(&machine.number);
             advice.extend(advice_in_check(&output.text));
         }
@@ -176,7 +176,6 @@ impl Operator<'_> {
             self.begin("the repair");
             let mut options = self.all_advice()?;
             options.extend(self.baker_host_advice());
-            self.ignore_lost_earlier_nodes(&mut options);
             // Starting nodes doesn't count as the round's one action.
             for (_, number) in options.extract_if(.., |(advice, _)| *advice == Advice::Start) {
                 if let Some(machine) = lab.machine(number) {
@@ -208,19 +207,6 @@ impl Operator<'_> {
             self.report_failed_repair(&tried);
         }
         Ok(())
-    }
-
-    /// Version 0.6.0 can't tell that its cluster was recovered elsewhere, and advises bringing back
-    /// the very peers that the new cluster wants off. The manual says to shut such a node down.
-    fn ignore_lost_earlier_nodes(&self, options: &mut Vec<(Advice, u8)>) {
-        for machine in &self.lab.machines {
-            let is_lost = options
-                .iter()
-                .any(|(advice, _)| *advice == Advice::SwitchOff(machine.number));
-            if is_lost && machine.state().is_earlier {
-                options.retain(|(_, adviser)| *adviser != machine.number);
-            }
-        }
     }
 
     /// Stands in for `quorate check` on the baker host, which the lab doesn't have. If none of the
@@ -326,17 +312,9 @@ fn least_tried(options: Vec<(Advice, u8)>, tried: &[(Advice, u8)]) -> Option<(Ad
         .min_by_key(|option| (attempts(option), *option))
 }
 
-fn check_arguments(machine: &Machine) -> &'static str {
-    if machine.state().is_earlier {
-        "check"
-    } else {
-        "check --json"
-    }
-}
-
 fn check(machine: &Machine) -> io::Result<Option<CommandOutput>> {
     if !machine.config().exists() || machine.state().is_off {
         return Ok(None);
     }
-    command::run_unattended(&machine.command_line(check_arguments(machine))).map(Some)
+    command::run_unattended(&machine.command_line("check --json")).map(Some)
 }

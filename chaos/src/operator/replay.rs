@@ -44,10 +44,6 @@ impl Operator<'_> {
 
     /// Runs one of the remembered commands on `machine`. The step's `label` seeds the choice.
     pub(super) fn replay(&mut self, machine: &Machine, label: u64) -> io::Result<()> {
-        // Earlier releases are known to enable the key again.
-        if machine.state().is_earlier {
-            return Ok(());
-        }
         let mut rng = SimRng::new(label, RngStream::Plan, 0);
         let Some(earlier) = rng.choose(&self.playbook).cloned() else {
             return Ok(());

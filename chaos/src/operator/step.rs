@@ -54,7 +54,7 @@ pub(super) enum Verb {
     Restore,
     /// Deletes `node.toml`.
     LoseConfig,
-    /// Installs version 0.6.0 on the machines.
+    /// Installs the previous release on the machines.
     Earlier,
     /// Installs the program under test on one machine after the other.
     Upgrade,

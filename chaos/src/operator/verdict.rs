@@ -16,9 +16,6 @@ pub(super) struct Case {
     pub(super) is_in_own_log: bool,
     /// The chain had passed the level before the second cluster was created.
     pub(super) is_before_cluster: bool,
-    /// A node of the first side ran version 0.6.0. The program under test never counts as that.
-    pub(super) first_is_earlier: bool,
-    pub(super) second_is_earlier: bool,
     /// The uptime of the second side's oldest process, if all of its processes are known.
     pub(super) second_age: Option<Duration>,
     /// The nodes of the first side that still run with the same disk.
@@ -28,10 +25,6 @@ pub(super) struct Case {
 /// A running node that knows of the first signature.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InformedNode {
-    /// The second side has recovered the cluster of this node.
-    pub(super) is_lost: bool,
-    /// This node can fence the one that returned the second signature.
-    pub(super) can_fence: bool,
     /// How long this node has been able to contact the second side. Regaining a quorum on either
     /// side resets it. `None` if they are partitioned, or neither knows the other's address.
     pub(super) contact_time: Option<Duration>,
@@ -47,7 +40,6 @@ pub(super) enum Verdict {
 const DISCOVERY_IMPOSSIBLE: Verdict = Verdict::Excused("discovery was impossible");
 const NO_INFORMED_NODE: Verdict = Verdict::Excused("no running node knew the first signature");
 const DISCOVERY_PENDING: Verdict = Verdict::Excused("discovery was still in progress");
-const EARLIER: Verdict = Verdict::Excused("one side ran the earlier release");
 const IN_OWN_LOG: Verdict =
     Verdict::Broken("double signed by a node that has the first signature in its log");
 const OLD_LEVEL: Verdict =
@@ -61,18 +53,6 @@ impl Case {
         if self.is_in_own_log {
             return IN_OWN_LOG;
         }
-
-        // Fencing must also work on version 0.6.0, so this comes before that release's excuse.
-        let should_have_fenced = self
-            .informed_nodes
-            .iter()
-            .any(|node| node.can_fence && node.contact_time >= Some(DISCOVERY_GRACE));
-        if should_have_fenced {
-            return DISCOVERABLE;
-        }
-        if self.second_is_earlier {
-            return EARLIER;
-        }
         if self.is_before_cluster {
             return OLD_LEVEL;
         }
@@ -80,16 +60,11 @@ impl Case {
             return NO_INFORMED_NODE;
         }
 
-        // A cluster only has to detect nodes of version 0.6.0 if it has recovered their cluster.
-        let detectable: Vec<_> = self
+        let Some(contact_time) = self
             .informed_nodes
             .iter()
-            .filter(|node| node.is_lost || !self.first_is_earlier)
-            .collect();
-        if detectable.is_empty() {
-            return EARLIER;
-        }
-        let Some(contact_time) = detectable.iter().filter_map(|node| node.contact_time).max()
+            .filter_map(|node| node.contact_time)
+            .max()
         else {
             return DISCOVERY_IMPOSSIBLE;
         };
@@ -112,8 +87,6 @@ mod tests {
     /// Returns the verdict for informed nodes with these contact times, in seconds.
     fn verdict(contact_time: &[Option<u64>], change: impl FnOnce(&mut Case)) -> Verdict {
         let informed_nodes = contact_time.iter().map(|contact_time| InformedNode {
-            is_lost: false,
-            can_fence: false,
             contact_time: contact_time.map(Duration::from_secs),
         });
         let mut case = Case {
@@ -147,37 +120,6 @@ mod tests {
             verdict(&[], |case| case.is_before_cluster = true),
             OLD_LEVEL
         );
-
-        let earlier_node = |case: &mut Case| {
-            case.is_in_own_log = true;
-            case.second_is_earlier = true;
-        };
-        assert_eq!(verdict(&[], earlier_node), IN_OWN_LOG);
-    }
-
-    #[test]
-    fn the_earlier_program_is_excused_unless_it_was_recovered() {
-        let contact_time = [Some(9)];
-        assert_eq!(
-            verdict(&contact_time, |case| case.first_is_earlier = true),
-            EARLIER
-        );
-        assert_eq!(
-            verdict(&contact_time, |case| case.second_is_earlier = true),
-            EARLIER
-        );
-
-        let lost = |case: &mut Case| {
-            case.first_is_earlier = true;
-            case.informed_nodes[0].is_lost = true;
-        };
-        assert_eq!(verdict(&contact_time, lost), DISCOVERABLE);
-
-        let fenced = |case: &mut Case| {
-            case.second_is_earlier = true;
-            case.informed_nodes[0].can_fence = true;
-        };
-        assert_eq!(verdict(&contact_time, fenced), DISCOVERABLE);
-        assert_eq!(verdict(&[Some(2)], fenced), EARLIER);
+        assert_eq!(verdict(&[], |case| case.is_in_own_log = true), IN_OWN_LOG);
     }
 }

@@ -21,7 +21,6 @@ pub(super) struct Node {
 pub(super) struct View {
     pub(super) node: Node,
     pub(super) pid: i32,
-    pub(super) is_earlier: bool,
     pub(super) cluster: String,
     /// The machine of each member, by its fingerprint.
     pub(super) members: BTreeMap<String, u8>,
@@ -95,7 +94,6 @@ impl View {
                 fingerprint: text(&status, "/member").split_once('#')?.1.to_owned(),
             },
             pid: pid.as_raw_pid(),
-            is_earlier: state.is_earlier,
             cluster: status.get("cluster_id")?.as_str()?.to_owned(),
             members: machines_by_fingerprint(nodes),
             reachable: machines_by_fingerprint(nodes.iter().filter(is_reachable))

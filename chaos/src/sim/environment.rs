@@ -27,8 +27,6 @@ pub struct Environment {
     pub boots: Boots,
     /// Every authenticated request for a threshold key. A Byzantine node can replay any of them.
     pub intercepted_requests: Mutex<Vec<SignRequest>>,
-    /// The machines whose next process looks like an old version.
-    pub old_version_machines: Mutex<BTreeSet<Machine>>,
     /// The node ID of each machine that has joined a cluster.
     nodes: Mutex<BTreeMap<Machine, u64>>,
     /// The distinct signatures that were made for each hex-encoded message.
@@ -52,12 +50,6 @@ impl Environment {
             mempool: SimMempool::default(),
             boots: Boots::default(),
             intercepted_requests: Mutex::default(),
-            old_version_machines: Mutex::new(
-                plan.upgrade
-                    .iter()
-                    .flat_map(|upgrade| upgrade.machines.clone())
-                    .collect(),
-            ),
             nodes: Mutex::default(),
             signed: Mutex::default(),
             unexplained: Mutex::default(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
+use super::byzantine;
 use super::fault_point::FaultPoint;
 use super::faults::{crashes, disks, elections, network, partial_failure, restarts, signers};
 use super::host::Crash;
@@ -15,7 +16,6 @@ use super::operator::{MembershipChanger, Operator};
 use super::rng::{RngStream, SimRng};
 use super::theme::Theme;
 use super::world::World;
-use super::{byzantine, upgrade};
 
 /// A fault or an operator command. [`Nemesis::start`] leads to the description of each.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -60,9 +60,6 @@ pub async fn run(world: Arc<World>, operator: Operator) {
     }
     if world.plan.features.membership_changes {
         tokio::spawn(MembershipChanger::new(Operator::second(&world)).run());
-    }
-    if let Some(plan) = world.plan.upgrade.clone() {
-        tokio::spawn(upgrade::run(Arc::clone(&world), plan));
     }
     if world.plan.theme == Theme::Traitor {
         tokio::spawn(byzantine::run(Arc::clone(&world)));

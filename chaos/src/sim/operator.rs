@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use checker::history::{Action, OperatorReply};
 use cli::dev::message::consensus;
-use rules::command::{Edit, Enrollment, OperatorCommand, Refusal};
+use rules::command::{Edit, Enrollment, FORMAT, OperatorCommand, Refusal};
 use rules::state::SignatureMode;
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
@@ -140,9 +140,7 @@ impl Operator {
     /// Makes the log longer, with commands that change nothing.
     pub async fn add_entries(&self, count: u64) {
         let machine = self.sender.world.leader().unwrap_or(Machine(1));
-        let command = OperatorCommand::Format {
-            format: self.sender.world.plan.common_format(),
-        };
+        let command = OperatorCommand::Format { format: FORMAT };
         let proposals = (0..count).map(|_| self.sender.propose(machine, &command));
         futures_util::future::join_all(proposals).await;
     }

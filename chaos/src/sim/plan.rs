@@ -1,15 +1,11 @@
 //! The parameters of a schedule, which are drawn from its seed before the run starts.
 
-mod upgrade;
-
 use std::time::Duration;
 
 use node::config::Times;
-use rules::command::FORMAT;
 use rules::state::SignatureMode;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash, Round};
 
-pub use self::upgrade::Upgrade;
 use super::features::Features;
 use super::key_plan::{KeyPlan, draw_keys};
 use super::network::{LinkConditions, Machine};
@@ -36,8 +32,6 @@ pub struct Plan {
     pub fault_duration: Duration,
     pub theme: Theme,
     pub features: Features,
-    /// The rolling upgrade, if some nodes start on an old version.
-    pub upgrade: Option<Upgrade>,
     /// How long a healthy device takes to respond.
     pub device_latency: Duration,
     /// The usual network conditions.
@@ -99,18 +93,12 @@ impl Plan {
         } else {
             draw_keys(&mut rng, theme, features)
         };
-        let upgrade = if theme == Theme::Combined {
-            Upgrade::draw(seed, features)
-        } else {
-            None
-        };
 
         let mut plan = Self {
             seed,
             fault_duration,
             theme,
             features,
-            upgrade,
             device_latency: Duration::ZERO,
             conditions,
             max_rtt_ms: 0,
@@ -126,11 +114,10 @@ impl Plan {
         plan
     }
 
-    /// Switches the keys of most schedules to the default signature mode, unless old nodes, which
-    /// lack it, take part.
+    /// Switches the keys of most schedules to the default signature mode.
     pub(super) fn draw_signature_mode(&mut self) {
         let mut rng = SimRng::new(self.seed, RngStream::SignatureMode, 0);
-        if self.upgrade.is_some() || !rng.chance(600) {
+        if !rng.chance(600) {
             return;
         }
 
@@ -200,13 +187,6 @@ impl Plan {
             .any(|plan| plan.redundant_bakers > 0 && plan.hash() == Some(key))
     }
 
-    /// Returns the newest log format that every node can read at the start.
-    pub fn common_format(&self) -> u16 {
-        self.upgrade
-            .as_ref()
-            .map_or(FORMAT, |upgrade| upgrade.format)
-    }
-
     /// Returns the `[times]` settings of every node.
     pub fn times(&self) -> Times {
         Times {
@@ -223,13 +203,9 @@ impl Plan {
         } else {
             String::new()
         };
-        let upgrade = match &self.upgrade {
-            Some(upgrade) => format!(" and {upgrade:?}"),
-            None => String::new(),
-        };
 
         format!(
-            "simulation, {:?}{features}{upgrade}: {} ms of faults, a level every {} ms, \
+            "simulation, {:?}{features}: {} ms of faults, a level every {} ms, \
              delays of {:?} us, up to {} ms apart, fsyncs of {:?} us, \
              a snapshot every {} entries, {} keys",
             self.theme,

@@ -30,8 +30,6 @@ pub enum RngStream {
     Product,
     /// The attacks of a Byzantine node.
     Byzantine,
-    /// Which nodes start on an old version, and when they are upgraded.
-    Upgrade,
     /// Which keys use the default signature mode.
     SignatureMode,
 }
@@ -119,7 +117,6 @@ impl RngStream {
             Self::Signer => 7,
             Self::Product => 8,
             Self::Byzantine => 9,
-            Self::Upgrade => 10,
             Self::SignatureMode => 11,
         }
     }

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
-use rules::command::REDUNDANT_BAKERS_FORMAT;
 use tezos::{Kind, LevelRound, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -33,8 +32,6 @@ struct Chain {
     preattestations_lost_per_mille: u64,
     /// The baker whose octez-node is slow at this level.
     slow_baker: Option<u64>,
-    /// The log format at the start of this level.
-    format: u16,
     /// The last round of this level with a prequorum for each payload.
     prequorums: BTreeMap<u64, LevelRound>,
     locks: BTreeMap<u64, Lock>,
@@ -51,14 +48,12 @@ pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
     world.history.write(Event::Bakers { key: key_text(key) });
     let mut rng = SimRng::new(world.plan.seed, RngStream::Baker, 0);
     let preattestations_lost_per_mille = if rng.chance(500) { 400 } else { 0 };
-    let format = world.plan.common_format();
     let mut chain = Chain {
         world,
         key,
         rng,
         preattestations_lost_per_mille,
         slow_baker: None,
-        format,
         prequorums: BTreeMap::new(),
         locks: BTreeMap::new(),
     };
@@ -71,7 +66,7 @@ pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
         chain.play_round(at, plan.redundant_bakers);
         sleep(chain.world.plan.block_time).await;
 
-        if chain.rng.chance(450) || !chain.tells_bakers_apart() {
+        if chain.rng.chance(450) {
             chain.start_level();
             level = level.saturating_add(1);
             round = 0;
@@ -123,14 +118,7 @@ pub(super) async fn must_sign(
 }
 
 impl Chain {
-    /// I25 and I26 aren't guaranteed for a level that starts on an older log format. Such a level
-    /// has only one round and one proposer, so that the checker needs no exception for it.
-    fn tells_bakers_apart(&self) -> bool {
-        self.format >= REDUNDANT_BAKERS_FORMAT
-    }
-
     fn start_level(&mut self) {
-        self.update_format();
         self.prequorums.clear();
         self.locks.clear();
         self.slow_baker = if self.rng.chance(400) {
@@ -138,20 +126,6 @@ impl Chain {
         } else {
             None
         };
-    }
-
-    fn update_format(&mut self) {
-        let hosts = self.world.hosts();
-        let formats = hosts
-            .iter()
-            .filter_map(|host| Some(host.replica()?.state().format));
-        if let Some(format) = formats.max().filter(|format| *format > self.format) {
-            self.world.coverage.count(&format!(
-                "upgrade: log format {} to {format} with redundant bakers",
-                self.format
-            ));
-            self.format = format;
-        }
     }
 
     fn play_round(&mut self, at: LevelRound, bakers: u64) {
@@ -183,8 +157,7 @@ impl Chain {
     fn propose(&mut self, baker: u64, at: LevelRound) {
         // A threshold key reports competing blocks as a conflict even between two bakers, which I26
         // forbids.
-        let may_propose =
-            baker == 1 || (self.tells_bakers_apart() && !self.world.plan.is_threshold(self.key));
+        let may_propose = baker == 1 || !self.world.plan.is_threshold(self.key);
         if !may_propose {
             return;
         }

@@ -11,7 +11,6 @@ use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
 use node::ops::health::{HealthFacts, Monitor};
-use node::peers::transport::Transport;
 use node::records::Records;
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::ChainChecks;
@@ -23,7 +22,6 @@ use tokio::sync::watch;
 use super::{Host, Membership, RunningNode};
 use crate::sim::fault_point::SimProcess;
 use crate::sim::mempool::SimMempool;
-use crate::sim::old_transport::OldTransport;
 use crate::sim::recorder::HistoryRecorder;
 use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::signer::Signers;
@@ -62,7 +60,7 @@ pub(super) async fn start_node(
     let clock = Arc::downgrade(environment);
     let setup = Setup {
         data_dir,
-        transport: transport(host, process),
+        transport: Arc::new(host.transport(process)),
         times: environment.plan.times(),
         clock: Arc::new(move || {
             clock
@@ -101,23 +99,6 @@ pub(super) async fn start_node(
         drain: Drain::new(Times::default()),
         signer: Arc::default(),
     })
-}
-
-fn transport(host: &Host, process: &Arc<SimProcess>) -> Arc<dyn Transport> {
-    let environment = &host.environment;
-    let transport = host.transport(process);
-    if environment
-        .old_version_machines
-        .lock()
-        .contains(&host.machine)
-    {
-        Arc::new(OldTransport {
-            inner: transport,
-            format: environment.plan.common_format(),
-        })
-    } else {
-        Arc::new(transport)
-    }
 }
 
 /// Waits until the node is a member of a cluster, and then serves the signer API until it drains.

@@ -330,7 +330,6 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         fault_duration: FAULT_DURATION,
         theme: Theme::Slow,
         features,
-        upgrade: None,
         device_latency,
         conditions: LinkConditions {
             delay_us: (100, 900),

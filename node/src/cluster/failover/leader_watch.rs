@@ -32,10 +32,6 @@ use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::transport::CallError;
 
-/// Versions up to 0.6.0 reject a pre-vote until they have noticed the leader's exit themselves, so
-/// even the first candidate waits briefly.
-const FIRST_CANDIDATE_DELAY: Duration = Duration::from_millis(2);
-
 /// The minimum head start that each candidate gets over the next one.
 const STAGGER_MIN: Duration = Duration::from_millis(15);
 
@@ -446,8 +442,7 @@ impl LeaderMonitor {
         // Candidates stand one after another, `stagger` apart, so that they don't split the vote.
         let mut stagger = self.election_stagger(old_leader);
         let mut term = old_term;
-        let mut wait = FIRST_CANDIDATE_DELAY
-            .saturating_add(stagger.saturating_mul(self.candidate_rank(old_leader)));
+        let mut wait = stagger.saturating_mul(self.candidate_rank(old_leader));
 
         while timeout(wait, view.wait_for(has_leader)).await.is_err() {
             // The view lags behind a vote that has just been stored.
