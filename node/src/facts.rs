@@ -252,6 +252,7 @@ impl Observer {
         let role = self.role_of(view, id);
         let capabilities = self.capabilities_of(view, id);
         let call_error = peer.and_then(|peer| peer.call_error.as_ref());
+        let unsupported_version = peer.and_then(|peer| peer.unsupported_version.as_ref());
         let facts = self.node_facts(view, id, &capabilities);
         let is_voting_only = self.is_voting_only(view, id, member.fingerprint);
         let role_undecided = self
@@ -277,7 +278,9 @@ impl Observer {
             version: if is_self {
                 Some(Version::current())
             } else {
-                hello.map(|hello| hello.version.clone())
+                unsupported_version
+                    .or_else(|| hello.map(|hello| &hello.version))
+                    .cloned()
             },
             applied: if is_self {
                 view.applied
@@ -294,7 +297,9 @@ impl Observer {
             untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
             unreachable_reason: match call_error.map(CallError::kind) {
                 Some(FailureKind::WrongListener(reason)) => Some(reason),
-                Some(FailureKind::Other) | None => None,
+                Some(FailureKind::Other) | None => {
+                    unsupported_version.map(|_| status::UnreachableReason::OtherVersion)
+                }
             },
             // Why the peer doesn't trust us, or else why our last request to it failed.
             error: facts

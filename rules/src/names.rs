@@ -71,7 +71,7 @@ validated_string! {
 }
 
 validated_string! {
-    /// A Quorate version, such as `0.7.0`.
+    /// A Quorate version, such as `1.2.3`.
     Version, parse_version, "invalid version number"
 }
 
@@ -118,6 +118,22 @@ impl Version {
     /// Returns the version of this program.
     pub fn current() -> Self {
         Self(env!("CARGO_PKG_VERSION").to_owned())
+    }
+
+    /// Returns the oldest version that can run beside this one.
+    pub fn oldest_supported() -> Self {
+        Self("0.12.0".to_owned())
+    }
+
+    /// Returns whether a program of this version can run beside ours. One that we can't compare
+    /// can't.
+    pub fn is_supported(&self) -> bool {
+        self.numbers() >= Self::oldest_supported().numbers()
+    }
+
+    /// Returns the dotted numbers. Unlike the text, they put 1.9.0 before 1.10.0.
+    pub fn numbers(&self) -> Option<Vec<u64>> {
+        self.split('.').map(|part| part.parse().ok()).collect()
     }
 }
 

@@ -119,31 +119,6 @@ impl Headline {
         }
     }
 
-    /// Corrects a headline from version 0.7.0 or older, which claims to be signing for the first
-    /// five minutes of an outage.
-    pub fn from_older_node(reported: &Self, problems: &[Problem]) -> Self {
-        if reported.title.is_empty() {
-            return warning(
-                "this node is running",
-                "its version does not report whether it is signing",
-            );
-        }
-        if reported.outlook == Outlook::Bad {
-            return reported.clone();
-        }
-
-        let reason = "this node runs an older version, which cannot tell more precisely";
-        if problems.iter().any(Problem::is_missing_attestations) {
-            return warning("your baker may be missing attestations", reason);
-        }
-        match reported.last_signature_s {
-            Some(age_s) if age_s >= THREE_LEVELS_S => {
-                warning(&format!("no signature for {}", duration(age_s)), reason)
-            }
-            Some(_) | None => reported.clone(),
-        }
-    }
-
     /// Accounts for a problem that the node didn't know about, such as one on the baker host.
     /// The outlook can only get worse.
     pub fn include(&mut self, problem: &Problem) {

@@ -1,9 +1,19 @@
 //! Formatting helpers and advice that several messages share.
 
-use rules::names::Address;
+use rules::names::{Address, Version};
 use tezos::{PublicKey, PublicKeyHash};
 
 use crate::manual;
+
+/// Says what to do about a node with an unsupported version. That node can only repeat this text,
+/// so it holds the whole upgrade step.
+pub fn explain_unsupported_version(version: &str) -> String {
+    format!(
+        "runs Quorate {version}, which is too old to run beside {}; install the new version on \
+         every node, stop them all, and start them again",
+        Version::current()
+    )
+}
 
 /// Formats a duration, rounded down to the largest unit that fits at least twice.
 pub fn duration(seconds: u64) -> String {

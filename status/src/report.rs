@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use std::ops::Deref;
 
 use rules::NodeId;
+use rules::names::Version;
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::registration::is_unregistered;
 use crate::diagnose::{activation, activation_notice, bakers, diagnose, load_balancers};
 use crate::indexed_facts::IndexedFacts;
-use crate::phrasing::count_noun;
+use crate::phrasing::{count_noun, explain_unsupported_version};
 use crate::{
     Activation, Allowances, Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason,
     RejectedRequest, Severity,
@@ -29,8 +30,7 @@ const REJECTED_REQUESTS_MAX: usize = 10;
 pub struct Status {
     #[serde(flatten)]
     pub facts: Facts,
-    /// `None` if the status comes from version 0.6.0 or older.
-    problems: Option<Vec<Problem>>,
+    problems: Vec<Problem>,
     /// The text of each problem that can cost rewards.
     pub warnings: Vec<String>,
     pub signing: Headline,
@@ -73,7 +73,7 @@ impl Status {
                 .first()
                 .filter(|problem| problem.stops_baking())
                 .map(Problem::to_string),
-            problems: Some(problems),
+            problems,
             load_balancers: load_balancers(&Vec::from_iter(facts.reachable_voters())),
             keys,
             unsigned: latest_rejections(&facts),
@@ -83,20 +83,30 @@ impl Status {
 
     /// Returns the problems, most serious first.
     pub fn problems(&self) -> Vec<Problem> {
-        if let Some(problems) = &self.problems {
-            return problems.clone();
+        self.problems.clone()
+    }
+
+    /// Returns whether the node that sent this status can run beside this program.
+    pub fn is_from_supported_version(&self) -> bool {
+        let version = self.version.parse::<Version>();
+        version.is_ok_and(|version| version.is_supported())
+    }
+
+    /// Adds the problem that the sender is too old, which it can't know itself. The rest of its
+    /// status may be incomplete, and must not pass for a healthy one.
+    pub fn report_unsupported_version(&mut self) {
+        if self.is_from_supported_version() {
+            return;
         }
 
-        // Between a package upgrade and the restart, the CLI talks to a node that only sends text.
-        let urgent = self
-            .not_baking
-            .iter()
-            .map(|text| Problem::new(Code::Other, Severity::Now, text));
-        let warnings = self
-            .warnings
-            .iter()
-            .map(|text| Problem::new(Code::Other, Severity::Later, text));
-        urgent.chain(warnings).collect()
+        let diagnosis = format!("This node {}", explain_unsupported_version(&self.version));
+        let problem = Problem::new(Code::OtherVersion, Severity::Soon, diagnosis);
+        self.signing.include(&problem);
+        self.warnings.push(problem.to_string());
+        let position = self
+            .problems
+            .partition_point(|other| other.severity < problem.severity);
+        self.problems.insert(position, problem);
     }
 
     /// Returns whether an urgent problem has suspended the monitoring pings of a cluster that has

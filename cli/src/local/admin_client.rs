@@ -83,7 +83,9 @@ impl AdminClient {
 
     /// Returns the status of the node, and of all nodes as seen from it.
     pub async fn status(&self) -> Result<Status> {
-        self.send(self.http.get(url("/status"))).await
+        let mut status: Status = self.send(self.http.get(url("/status"))).await?;
+        status.report_unsupported_version();
+        Ok(status)
     }
 
     /// Returns the content of the status page. Versions up to 0.7.0 don't support this request.

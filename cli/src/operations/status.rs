@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use node::config::Config;
 use node::exit::ExitError;
-use status::{Headline, Overview, Problem, Severity, Status};
+use status::{Overview, Problem, Severity, Status};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::check::finding::{Finding, LocalCode};
@@ -181,14 +181,14 @@ async fn overview(node: &AdminClient, mode: Mode) -> Result<Overview> {
         Mode::Once => wait_for_settled_status(node).await?,
         Mode::Watch => node.status().await?,
     };
-    if let Ok(overview) = node.overview().await {
+    if status.is_from_supported_version()
+        && let Ok(overview) = node.overview().await
+    {
         return Ok(overview);
     }
 
-    // The package has been upgraded, but the node hasn't restarted yet.
-    let mut overview = Overview::for_admin(&status);
-    overview.headline = Headline::from_older_node(&overview.headline, &overview.problems);
-    Ok(overview)
+    // The node has just responded, so it must not be shown as down.
+    Ok(Overview::for_admin(&status))
 }
 
 fn is_access_denied(config: &Config) -> bool {

@@ -177,7 +177,7 @@ pub(crate) mod tests {
             unreachable: BTreeSet::new(),
             address: "n1:7101".parse().unwrap(),
             peer_addresses: BTreeMap::new(),
-            version: "0".parse().unwrap(),
+            version: rules::names::Version::current(),
             clock: Duration::ZERO,
             raw_extensions: BTreeMap::new(),
         }

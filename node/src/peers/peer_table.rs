@@ -35,6 +35,7 @@ use raft_store::types::{LogId, Vote};
 use rules::member::Member;
 use rules::names::Address;
 use rules::{ClusterId, NodeId};
+use status::phrasing::explain_unsupported_version;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -99,7 +100,14 @@ impl PeerTable {
             return PeerTrust::Trusted;
         }
 
-        let trust = self.check_and_record(state, peer, cluster, hello, leadership);
+        let mut trust = self.check_and_record(state, peer, cluster, hello, leadership);
+        // The version comes last. Restoring a machine can bring back an old program too, and only
+        // `RolledBack` stops that node for good.
+        if trust == PeerTrust::Trusted && !hello.version.is_supported() {
+            state.note_unsupported_version(hello.version.clone());
+            let reason = explain_unsupported_version(&hello.version);
+            trust = PeerTrust::Foreign(format!("it {reason}"));
+        }
         match trust.reason() {
             None => state.trust(received),
             Some(reason) => state.distrust(hello.boot, reason),

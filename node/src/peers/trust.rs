@@ -20,7 +20,8 @@ pub enum PeerTrust {
     /// This verdict is provisional, so it is also used for an outdated hello that may just have
     /// been delayed.
     Duplicate(#[serde(deserialize_with = "deserialize_line")] String),
-    /// The sender belongs to another cluster, or claims a key other than the one it connected with.
+    /// The sender belongs to another cluster, claims a key other than the one it connected with, or
+    /// runs a version that is too old.
     Foreign(#[serde(deserialize_with = "deserialize_line")] String),
     /// The sender has lost data that it previously reported or acknowledged.
     RolledBack(#[serde(deserialize_with = "deserialize_line")] String),

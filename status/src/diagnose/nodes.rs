@@ -170,6 +170,10 @@ fn no_quorum(facts: &Facts) -> Problem {
 /// as current, a changed address also looks like a cut link, and a node's keys are of no use until
 /// it replicates the log.
 fn root_cause(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
+    // Such a node isn't trusted either, but only needs an upgrade.
+    if node.unreachable_reason == Some(UnreachableReason::OtherVersion) {
+        return Some(unreachable(facts, node, severity));
+    }
     if let Some(reason) = distrust_reason(facts, node) {
         let state = format!("is not trusted: {reason}");
         let fix = format!(

@@ -199,11 +199,12 @@ fn mixed_versions(facts: &Facts) -> Option<Problem> {
     }
 
     // Upgrade the leader last, because restarting it requires a leadership transfer.
-    let newest = facts.nodes.iter().filter_map(numeric_version).max()?;
+    let numbers = |node: &NodeReport| node.version.as_ref()?.numbers();
+    let newest = facts.nodes.iter().filter_map(numbers).max()?;
     let next = facts
         .nodes
         .iter()
-        .filter(|node| numeric_version(node).is_some_and(|version| version != newest))
+        .filter(|node| numbers(node).is_some_and(|version| version != newest))
         .min_by_key(|node| facts.leader == Some(node.id))?;
 
     let fix = format!("Upgrade {} next, and restart it.", next.name);
@@ -215,11 +216,6 @@ fn mixed_versions(facts: &Facts) -> Option<Problem> {
         )
         .with_fix(fix),
     )
-}
-
-fn numeric_version(node: &NodeReport) -> Option<Vec<u64>> {
-    let version = node.version.as_ref()?;
-    version.split('.').map(|part| part.parse().ok()).collect()
 }
 
 fn single_node(facts: &Facts) -> Option<Problem> {

@@ -19,12 +19,13 @@ mod situations;
 mod strangers;
 mod text;
 
+use rules::names::Version;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{env, fs};
 
 use rules::NodeId;
-use status::{AlertState, Code, Facts, Outlook, Severity, Status, numbered_list, page};
+use status::{AlertState, Code, Facts, Outlook, Problem, Severity, Status, page};
 
 use self::cluster::{dead, healthy, key};
 use self::situations::SITUATIONS;
@@ -293,15 +294,36 @@ fn only_a_lasting_recovery_restarts_the_grace_period() {
 }
 
 #[test]
-fn a_node_of_an_earlier_version_shows_its_warnings() {
-    let old = r#"{
-        "version": "0.6.0", "me": 1, "warnings": ["the disk is slow"], "not_baking": "no key"
-    }"#;
-    let status: Status = serde_json::from_str(old).unwrap();
-    assert_eq!(
-        numbered_list(&status.problems()),
-        "1. no key.\n\n2. the disk is slow.\n\n"
-    );
+fn a_local_node_that_is_too_old_never_looks_healthy_r34() {
+    let current = Version::current();
+    let oldest = Version::oldest_supported();
+    for (version, is_too_old) in [
+        (&*current, false),
+        (&*oldest, false),
+        ("0.100.0", false),
+        ("0.9.0", true),
+        ("nightly", true),
+        ("", true),
+    ] {
+        let mut status = Status::new(healthy(3));
+        status.facts.version = version.to_owned();
+        status.report_unsupported_version();
+
+        let is_reported = |problem: &Problem| problem.code == Code::OtherVersion;
+        let problems = status.problems();
+        assert_eq!(problems.iter().any(is_reported), is_too_old, "{version}");
+        assert_eq!(
+            status.signing.outlook != Outlook::Good,
+            is_too_old,
+            "{version}"
+        );
+    }
+}
+
+#[test]
+fn the_oldest_supported_version_is_the_one_that_ci_tests_r34() {
+    let tested = test_kit::releases::Release::previous().version;
+    assert_eq!(&*Version::oldest_supported(), tested);
 }
 
 /// Also saves the pages for visual inspection.

@@ -1,7 +1,7 @@
 //! Tests the layout of the text and HTML overviews, and what each audience gets to see.
 
 use status::text::Screen;
-use status::{Code, Headline, Outlook, Overview, Problem, Reason, Severity, Status, page};
+use status::{Code, Outlook, Overview, Problem, Reason, Severity, Status, page};
 
 use crate::cluster::{dead, key, refuse, silent, the_key};
 use crate::facts;
@@ -199,22 +199,6 @@ fn a_local_problem_can_only_make_the_headline_worse() {
         }
         assert_eq!(headline, status.signing, "{name}");
     }
-}
-
-#[test]
-fn an_older_node_is_believed_only_with_a_recent_signature_and_no_misses() {
-    let outlook = |age_s, problems: &[Problem]| {
-        let mut reported = Headline::new(Outlook::Good, "your baker gets signatures", "");
-        reported.last_signature_s = Some(age_s);
-        Headline::from_older_node(&reported, problems).outlook
-    };
-
-    assert_eq!(outlook(2, &[]), Outlook::Good);
-    assert_eq!(outlook(120, &[]), Outlook::Warning);
-    assert_eq!(
-        outlook(2, &[Problem::new(Code::Missed, Severity::Later, "")]),
-        Outlook::Warning
-    );
 }
 
 #[test]

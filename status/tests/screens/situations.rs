@@ -236,6 +236,11 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("one node of another version", |facts| {
         dead(facts, 3).unreachable_reason = Some(UnreachableReason::OtherVersion)
     }),
+    ("one node that is too old to be trusted", |facts| {
+        let node = dead(facts, 3);
+        node.unreachable_reason = Some(UnreachableReason::OtherVersion);
+        node.untrusted_because = Some("it is too old".to_owned());
+    }),
     ("two nodes of another version", |facts| {
         for id in [1, 3] {
             dead(facts, id).unreachable_reason = Some(UnreachableReason::OtherVersion);
@@ -383,7 +388,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("baker off", |facts| silent(facts, 360)),
     ("baker off for a moment", |facts| silent(facts, 150)),
     ("baker off for three levels", |facts| silent(facts, 18)),
-    ("baker off, and the leader runs 0.7.0", |facts| {
+    ("baker off, and its misses have not been located", |facts| {
         silent(facts, 120);
         the_key(facts).recent_misses = RecentMisses::default();
         the_key(facts).miss_streak = 8;

@@ -14,7 +14,7 @@ use node::octez_node::OctezNode;
 use rules::state::KeyRole;
 use status::phrasing::{duration, join_with_and};
 use status::{
-    Code, DelegateKey, Headline, Problem, Severity, Status, diagnose_registered_keys,
+    Code, DelegateKey, Problem, Severity, Status, diagnose_registered_keys,
     diagnose_unused_companion, manual,
 };
 use tezos::{ChainId, Level, PublicKeyHash};
@@ -33,18 +33,15 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine, status: &Statu
     let _progress = Progress::start("Checking the chain and searching for other signers");
     let config = machine.config()?;
     let node = machine.admin_client()?;
-    // Versions up to 0.7.0 don't serve an overview.
-    let is_older_node = node.overview().await.is_err();
-    report.set_headline(if is_older_node {
-        Headline::from_older_node(&status.signing, &status.problems())
-    } else {
-        status.signing.clone()
-    });
+    report.set_headline(status.signing.clone());
 
     // Without current state, further checks would only report side effects. And if the cluster has
     // deferred to another signer, their advice would bring it back into conflict.
     let mut problems = status.problems();
-    if has_current_state(status) && !status.has_deferred_to_other_signer() {
+    if status.is_from_supported_version()
+        && has_current_state(status)
+        && !status.has_deferred_to_other_signer()
+    {
         let keys = node.keys().await?;
         let cluster = Cluster {
             machine,

@@ -31,7 +31,10 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
     // The check above has already reported a configuration that can't be loaded.
     let config = machine.config().ok()?;
     let mut status = machine.status().await.ok();
-    if status.is_some() {
+    if status
+        .as_ref()
+        .is_some_and(Status::is_from_supported_version)
+    {
         check_files(report, machine).await;
         status = machine.status().await.ok();
     }

@@ -17,7 +17,7 @@ use raft_store::hello::{Boot, Hello};
 use raft_store::types::{LogId, Vote};
 use rules::NodeId;
 use rules::mutant::{self, Mutant};
-use rules::names::Address;
+use rules::names::{Address, Version};
 use tokio::time::Instant;
 
 use super::liveness::Liveness;
@@ -46,6 +46,8 @@ pub struct PeerState {
     pub hello_at: Option<Instant>,
     /// Why the peer, or a second process with its key, isn't trusted.
     pub untrusted_because: Option<String>,
+    /// The peer's version, if that is why it isn't trusted.
+    pub(crate) unsupported_version: Option<Version>,
     /// The peer's verdict on this node.
     pub reported_trust: Option<ReportedTrust>,
 
@@ -292,6 +294,7 @@ impl PeerState {
             self.exited_at = None;
         }
 
+        self.unsupported_version = None;
         self.extensions = Arc::clone(&received.extensions);
         self.sequence = received.sequence;
         self.hello = Some(received.hello.clone());
@@ -306,6 +309,17 @@ impl PeerState {
             self.untrusted = None;
             self.untrusted_because = None;
         }
+    }
+
+    /// Records that the peer has restarted with a version that can't run beside ours.
+    ///
+    /// Its earlier boot is forgotten, because comparing the new boot's hellos with that one would
+    /// make a delayed hello look like a rollback.
+    pub(super) fn note_unsupported_version(&mut self, version: Version) {
+        self.unsupported_version = Some(version);
+        self.trusted = None;
+        self.mutually_trusted_boot = None;
+        self.acked = None;
     }
 
     /// Rejects a boot.

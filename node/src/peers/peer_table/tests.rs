@@ -1,5 +1,6 @@
 //! Tests how the peer table handles reordered hellos, malformed extensions and address changes.
 
+use rules::names::Version;
 use rules::{ClusterId, NodeId};
 
 use super::*;
@@ -104,4 +105,59 @@ fn a_malformed_extension_is_reported_once_per_boot() {
         state.record_decode_errors(&received).len()
     });
     assert_eq!(reported, [1, 0, 1, 0]);
+}
+
+/// Passes a hello from node 2, which has committed `index` entries, to the table.
+fn receive_from_version(table: &PeerTable, version: &str, boot: u64, index: u64) -> PeerTrust {
+    let mut hello = hello(2, id(1, index), id(1, index));
+    hello.version = version.parse().unwrap();
+    hello.boot.counter = boot;
+
+    let peer = Peer {
+        id: NodeId(2),
+        key: hello.fingerprint,
+    };
+    let numbered = NumberedHello {
+        sequence: index,
+        hello,
+    };
+    table.receive_hello(peer, ClusterId([0; 16]), &numbered.decode(), None)
+}
+
+#[test]
+fn a_peer_that_is_too_old_is_refused_until_it_is_upgraded_r34() {
+    let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
+    let supported = Version::oldest_supported();
+    let is_too_old = || table.read(NodeId(2), |peer| peer.unsupported_version.is_some());
+    assert_eq!(
+        receive_from_version(&table, &supported, 1, 5),
+        PeerTrust::Trusted
+    );
+
+    let trust = receive_from_version(&table, "0.9.0", 2, 7);
+    assert!(
+        matches!(&trust, PeerTrust::Foreign(reason) if reason.contains("stop them all")),
+        "{trust:?}"
+    );
+    assert!(is_too_old() && !table.is_trusted(NodeId(2)));
+
+    // A delayed hello must not retire a node that only needs an upgrade.
+    let trust = receive_from_version(&table, "0.9.0", 2, 6);
+    assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
+
+    assert_eq!(
+        receive_from_version(&table, &supported, 3, 8),
+        PeerTrust::Trusted
+    );
+    assert!(!is_too_old());
+}
+
+#[test]
+fn a_machine_that_is_restored_with_its_old_program_is_rolled_back_r11() {
+    let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
+    let trust = receive_from_version(&table, &Version::current(), 2, 9);
+    assert_eq!(trust, PeerTrust::Trusted);
+
+    let trust = receive_from_version(&table, "0.9.0", 3, 5);
+    assert!(matches!(trust, PeerTrust::RolledBack(_)), "{trust:?}");
 }
