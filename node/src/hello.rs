@@ -55,10 +55,11 @@ pub(crate) enum Tag {
     Latency = 10,
     TrialKeys = 11,
     DeterministicKeys = 12,
-    AcceptsDeltas = 13,
-    KnowsBelowHead = 14,
-    KnowsCostRefusals = 15,
 }
+
+/// Empty extensions that we send but don't read. Without them, version 0.12.0 would send us
+/// uncompressed hellos (13), and vaguer refusals with another HTTP status (14 and 15).
+const CAPABILITY_TAGS: [u8; 3] = [13, 14, 15];
 
 impl From<Tag> for u8 {
     #[expect(clippy::as_conversions, reason = "the enum is repr(u8)")]
@@ -67,16 +68,15 @@ impl From<Tag> for u8 {
     }
 }
 
-/// The decoded extensions of one hello. Fields that have their default value aren't sent.
+/// The decoded extensions of one hello. A missing one has its default value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
     /// Diagnostics that only the sender knows.
     pub(crate) diagnostics: Option<NodeDiagnostics>,
     /// The state of the sender's chain monitor.
     pub(crate) chain_monitor: Option<ChainMonitorReport>,
-    /// The boot (run of the process) that the sender trusts for each node. Versions up to 0.4.0
-    /// don't report them.
-    pub(crate) trusted_boots: Option<BTreeMap<NodeId, Boot>>,
+    /// The boot (run of the process) that the sender trusts for each node.
+    pub(crate) trusted_boots: BTreeMap<NodeId, Boot>,
     /// The sender's shares of threshold keys.
     pub(crate) shares: HeldSharesByKey,
     /// Whether the sender's disk or audit file hangs.
@@ -90,17 +90,12 @@ pub(crate) struct Extensions {
     pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<FailedAttempt>>,
     /// Whether the sender has no keystore.
     pub(crate) is_voting_only: bool,
-    /// Versions up to 0.7.0 don't report their latency.
+    /// How fast the sender's disk, keystore and links are.
     pub(crate) latency: Option<Latency>,
     /// The failed device keys that the sender would try again as the leader.
     pub(crate) trial_keys: BTreeSet<PublicKeyHash>,
     /// The keys in `auto` signature mode that the sender holds in a deterministic keystore.
     pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
-    /// Whether the sender can decode `Refusal::BelowHead`. Versions up to 0.8.0 can't.
-    pub(crate) knows_below_head: bool,
-    /// Whether the sender can decode `Refusal::FeeTooHigh` and `Refusal::ForeignProof`. Versions up
-    /// to 0.9.0 can't.
-    pub(crate) knows_cost_refusals: bool,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -110,7 +105,7 @@ impl Extensions {
     /// Returns the value for `Hello::raw_extensions`. An extension that can't be encoded is left
     /// out, so the hello is still sent.
     pub(crate) fn encode(&self) -> BTreeMap<u8, Vec<u8>> {
-        let mut encoded = BTreeMap::new();
+        let mut encoded = BTreeMap::from(CAPABILITY_TAGS.map(|tag| (tag, Vec::new())));
         let mut put = |tag: Tag, bytes: Option<Vec<u8>>| {
             if let Some(bytes) = bytes {
                 encoded.insert(tag.into(), bytes);
@@ -123,9 +118,8 @@ impl Extensions {
         if let Some(report) = &self.chain_monitor {
             put(Tag::ChainMonitor, serde_json::to_vec(report).ok());
         }
-        if let Some(boots) = &self.trusted_boots {
-            put(Tag::TrustedBoots, codec::encode(boots).ok());
-        }
+        // This is sent even if it's empty, because version 0.12.0 takes its absence for full trust.
+        put(Tag::TrustedBoots, codec::encode(&self.trusted_boots).ok());
         if !self.shares.is_empty() {
             put(Tag::Shares, codec::encode(&self.shares).ok());
         }
@@ -158,12 +152,6 @@ impl Extensions {
                 codec::encode(&self.deterministic_keys).ok(),
             );
         }
-        if self.knows_below_head {
-            put(Tag::KnowsBelowHead, Some(Vec::new()));
-        }
-        if self.knows_cost_refusals {
-            put(Tag::KnowsCostRefusals, Some(Vec::new()));
-        }
 
         encoded
     }
@@ -178,7 +166,9 @@ impl Extensions {
         let extensions = Self {
             diagnostics: reader.read(Tag::Note, parse_untrusted_json),
             chain_monitor: reader.read(Tag::ChainMonitor, parse_untrusted_json),
-            trusted_boots: reader.read(Tag::TrustedBoots, codec::decode),
+            trusted_boots: reader
+                .read(Tag::TrustedBoots, codec::decode)
+                .unwrap_or_default(),
             shares: reader.read(Tag::Shares, codec::decode).unwrap_or_default(),
             stuck: reader.contains(Tag::Stuck),
             announcements: reader
@@ -196,8 +186,6 @@ impl Extensions {
             deterministic_keys: reader
                 .read(Tag::DeterministicKeys, codec::decode)
                 .unwrap_or_default(),
-            knows_below_head: reader.contains(Tag::KnowsBelowHead),
-            knows_cost_refusals: reader.contains(Tag::KnowsCostRefusals),
         };
         (extensions, reader.errors)
     }
@@ -222,20 +210,6 @@ pub(crate) fn pad(hello: &mut Hello, length: usize) {
     hello
         .raw_extensions
         .insert(Tag::Padding.into(), vec![0; length]);
-}
-
-/// Tells the receiver that it can send compressed hellos to this node. Versions up to 0.7.0 don't
-/// accept them.
-pub(crate) fn offer_deltas(hello: &mut Hello) {
-    hello
-        .raw_extensions
-        .insert(Tag::AcceptsDeltas.into(), Vec::new());
-}
-
-pub(crate) fn accepts_deltas(hello: &Hello) -> bool {
-    hello
-        .raw_extensions
-        .contains_key(&Tag::AcceptsDeltas.into())
 }
 
 /// Decodes relayed announcements, dropping any that are oversized or have unusable addresses. Their

@@ -105,13 +105,6 @@ impl Records {
         self.shared.records.lock().findings.clone()
     }
 
-    /// Carries a key's finding over to a later generation.
-    pub(crate) fn advance_finding(&self, key: PublicKeyHash, generation: u64) {
-        if let Some(finding) = self.shared.records.lock().findings.get_mut(&key) {
-            finding.generation = finding.generation.max(generation);
-        }
-    }
-
     pub(crate) fn tally(&self, key: PublicKeyHash) -> Option<Tally> {
         self.shared.records.lock().tallies.get(&key).cloned()
     }

@@ -4,22 +4,17 @@
 use serde::{Deserialize, Serialize};
 
 /// The host's current power source.
-// The aliases accept JSON from nodes that are still running 0.1.0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Power {
     /// The power source isn't monitored, or couldn't be determined.
     #[default]
-    #[serde(alias = "Unknown")]
     Unknown,
     /// The host is running on utility power.
-    #[serde(alias = "Mains")]
     Mains,
     /// The host is running on a battery, so a leader tries to transfer leadership.
-    #[serde(alias = "Battery")]
     Battery,
     /// Like `Battery`, but the battery is almost empty.
-    #[serde(alias = "LowBattery")]
     LowBattery,
 }
 

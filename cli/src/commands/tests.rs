@@ -282,24 +282,3 @@ fn every_path_expands_a_tilde_and_rejects_shell_variables() {
         assert!(read("$HOME/a").contains("shell variable"), "{line}");
     }
 }
-
-/// The lists in `tests/released` record options, but not their values.
-#[test]
-fn legacy_value_names_are_accepted_r34() {
-    let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
-    for option in [
-        "--release after-commit",
-        "--release after-record",
-        "--import tacoinfra:a",
-    ] {
-        assert!(
-            parses(&format!("quorate key enrol {key} {option}")),
-            "{option}"
-        );
-    }
-
-    for name in ["Unknown", "Mains", "Battery", "LowBattery"] {
-        let power = serde_json::from_value::<rules::health::Power>(name.into());
-        assert_eq!(format!("{:?}", power.unwrap()), name);
-    }
-}

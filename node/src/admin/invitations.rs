@@ -244,7 +244,6 @@ impl Admin {
             .flat_map(|node| &node.device_keys)
             .copied()
             .filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled));
-        let inherited = self.config.equal_settings();
 
         Ok(JoinResponse {
             host: status.own_name().parse()?,
@@ -259,10 +258,7 @@ impl Admin {
             guests: invitation.guests,
             octez_node: octez_node.filter(|_| !is_secret).cloned(),
             has_secret_octez_node: is_secret,
-            times: inherited.times.clone(),
-            heartbeat_url: inherited.heartbeat_url.clone(),
-            baker: inherited.baker,
-            inherited: Some(inherited),
+            inherited: self.config.equal_settings(),
             has_outage: status.has_outage(),
             settings: self.config.fingerprints().into_all(),
             has_hsm: tokens(&self.config).next().is_some(),

@@ -145,11 +145,7 @@ impl ChainMonitor {
         {
             let committed = cluster.propose(command, deadline).await;
             match committed.map(|committed| committed.outcome) {
-                Ok(ApplyOutcome::Applied { generation }) => {
-                    // Versions up to 0.8.0 drop a finding whose generation has passed.
-                    self.records.advance_finding(hash, generation);
-                    return;
-                }
+                Ok(ApplyOutcome::Applied { .. }) => return,
                 Ok(ApplyOutcome::Refused(Refusal::Generation { .. })) => {}
                 outcome => {
                     tracing::warn!(key = %hash, ?outcome, "cannot close the other signer's level");

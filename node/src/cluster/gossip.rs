@@ -230,7 +230,7 @@ impl Gossip {
 
     fn current_extensions(&self, own_id: NodeId, capabilities: &Capabilities) -> Extensions {
         let mut extensions = self.published.lock().clone();
-        extensions.trusted_boots = Some(self.context.peers.trusted_boots());
+        extensions.trusted_boots = self.context.peers.trusted_boots();
         extensions.shares = capabilities.shares.clone();
         extensions.device_keys = capabilities.device_keys.clone();
         extensions.trial_keys = capabilities.trial_keys.clone();
@@ -241,8 +241,6 @@ impl Gossip {
             keystore: last_signature.map(|sample| sample.duration),
             ..self.context.view.borrow().own_latency()
         });
-        extensions.knows_below_head = true;
-        extensions.knows_cost_refusals = true;
         extensions.is_voting_only = capabilities.is_voting_only;
         extensions.stuck =
             self.context.view.borrow().stuck.get(&own_id) == Some(&StuckReason::Disk);

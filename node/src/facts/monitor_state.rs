@@ -13,7 +13,6 @@ impl Observer {
         self.cluster.update_hello_extensions(|extensions| {
             let report = extensions.chain_monitor.get_or_insert_default();
             report.blind = unmonitored_reason;
-            report.has_heartbeat = self.config.heartbeat_url.is_some();
         });
     }
 
@@ -27,7 +26,7 @@ impl Observer {
         let peer = view.peers.get(&leader);
         match peer.and_then(|peer| peer.trusted_extensions()?.chain_monitor.as_ref()) {
             Some(report) => report.blind.clone(),
-            None => Some("the leader runs an earlier version".to_owned()),
+            None => Some("the leader has not reported on its chain monitor yet".to_owned()),
         }
     }
 

@@ -33,8 +33,6 @@ pub(crate) struct ChainMonitorReport {
     pub(crate) records: SharedRecords,
     /// Why the chain monitor is currently unable to detect another signer.
     pub(crate) blind: Option<String>,
-    /// Whether monitoring pings are configured. Only versions up to 0.6.0 read this.
-    pub(crate) has_heartbeat: bool,
 }
 
 /// The records that the nodes share outside the log, or a batch of them.

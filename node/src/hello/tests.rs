@@ -22,8 +22,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         r#""trips_ms":{"2":40},"far":[],"#,
         r#""shared":{},"whole_keys":[],"retired":[],"extra_bakers":[]}"#,
     );
-    let chain_monitor =
-        r#"{"records":{"findings":{},"tallies":{}},"blind":"offline","has_heartbeat":true}"#;
+    let chain_monitor = r#"{"records":{"findings":{},"tallies":{}},"blind":"offline"}"#;
     let binary = [
         (2, "017319f3d301020304040404040404040404040404040404"),
         (
@@ -63,6 +62,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
             12,
             "01b8bacab10115000000000000000000000000000000000000000000",
         ),
+        (13, ""),
         (14, ""),
         (15, ""),
     ];
@@ -117,18 +117,15 @@ fn golden_values() -> Extensions {
         chain_monitor: Some(ChainMonitorReport {
             records: SharedRecords::default(),
             blind: Some("offline".to_owned()),
-            has_heartbeat: true,
         }),
-        trusted_boots: Some(
-            [(
-                NodeId(2),
-                Boot {
-                    counter: 3,
-                    nonce: [4; 16],
-                },
-            )]
-            .into(),
-        ),
+        trusted_boots: [(
+            NodeId(2),
+            Boot {
+                counter: 3,
+                nonce: [4; 16],
+            },
+        )]
+        .into(),
         shares: [(
             key,
             HeldShares {
@@ -162,8 +159,6 @@ fn golden_values() -> Extensions {
             rtts: [(NodeId(3), Duration::from_secs(4))].into(),
         }),
         trial_keys: [key].into(),
-        knows_below_head: true,
-        knows_cost_refusals: true,
         deterministic_keys: [key].into(),
     }
 }
@@ -179,10 +174,6 @@ fn every_extension_keeps_its_wire_format() {
 
 #[test]
 fn compressed_hellos_keep_their_wire_format() {
-    let mut hello = hello(2, None, None);
-    offer_deltas(&mut hello);
-    assert_eq!(hello.raw_extensions, [(13, Vec::new())].into());
-
     let baseline = Baseline::new("1st request".into(), "1st response".into());
     let request = baseline.compress_request(b"2nd request", 48).unwrap();
     assert_eq!(
@@ -220,7 +211,7 @@ fn padding_and_unknown_tags_are_ignored() {
     hello.raw_extensions.insert(255, vec![1]);
     let (decoded, errors) = Extensions::decode(&hello.raw_extensions);
     assert!(errors.is_empty());
-    assert!(decoded.encode().is_empty());
+    assert_eq!(decoded.encode(), Extensions::default().encode());
 }
 
 #[test]
@@ -242,7 +233,12 @@ fn a_malformed_extension_does_not_affect_the_others() {
         let (decoded, errors) = Extensions::decode(&encoded);
         assert_eq!(Vec::from_iter(errors.into_keys()), [tag]);
 
+        // It counts as absent, which for the trusted boots means that the peer trusts nobody.
         encoded.remove(&tag.into());
+        assert_eq!(decoded.trusted_boots.is_empty(), tag == Tag::TrustedBoots);
+        for (tag, empty) in Extensions::default().encode() {
+            encoded.entry(tag).or_insert(empty);
+        }
         assert_eq!(decoded.encode(), encoded);
     }
 }

@@ -18,7 +18,7 @@ use status::OpenInvitation;
 use tezos::PublicKeyHash;
 
 pub use self::code::{CodeError, InvitationCode};
-use crate::config::{EqualSettings, HeartbeatUrl};
+use crate::config::EqualSettings;
 use crate::octez_node::OctezNode;
 
 /// An invitation that replaces no nodes adds two, which keeps the number of voters odd.
@@ -178,12 +178,8 @@ pub struct JoinResponse {
     /// Whether `octez_node` was withheld because it may contain a secret.
     #[serde(default)]
     pub has_secret_octez_node: bool,
-    /// The other settings to adopt. Versions up to 0.9.0 use only the next three fields instead.
-    pub inherited: Option<EqualSettings>,
-    #[serde(default)]
-    pub times: BTreeMap<String, u64>,
-    pub heartbeat_url: Option<HeartbeatUrl>,
-    pub baker: Option<PublicKeyHash>,
+    /// The other settings to adopt.
+    pub inherited: EqualSettings,
     /// Whether a test ping would resolve an alert.
     #[serde(default)]
     pub has_outage: bool,
@@ -198,18 +194,6 @@ pub struct JoinResponse {
     /// The keys held by hardware signers, excluding disabled keys.
     #[serde(default)]
     pub device_keys: BTreeSet<PublicKeyHash>,
-}
-
-impl JoinResponse {
-    /// Returns the settings to adopt, whichever version has sent them.
-    pub fn equal_settings(&self) -> EqualSettings {
-        self.inherited.clone().unwrap_or_else(|| EqualSettings {
-            times: self.times.clone(),
-            heartbeat_url: self.heartbeat_url.clone(),
-            baker: self.baker,
-            ..EqualSettings::default()
-        })
-    }
 }
 
 /// Why the inviting node rejected a [`JoinRequest`].

@@ -17,10 +17,9 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
-use rules::command::Refusal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tezos::{LevelRound, Signature};
+use tezos::Signature;
 
 pub(crate) use self::description::ErrorDescription;
 pub use self::description::RefusalContext;
@@ -66,36 +65,6 @@ impl Reply {
                 .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response
-    }
-
-    /// Returns the closest reply that a follower can decode if it runs 0.8.0 or earlier.
-    pub(crate) fn without_below_head(mut self) -> Self {
-        if let Self::Refused(refused) = &mut self
-            && let Refusal::BelowHead { requested, head } = refused.refusal
-        {
-            refused.refusal = Refusal::BelowWatermark {
-                requested,
-                watermark: LevelRound::new(head, requested.round),
-            };
-        }
-        self
-    }
-
-    /// Returns the closest reply that a follower can decode if it runs 0.9.0 or earlier.
-    pub(crate) fn without_cost_refusals(mut self) -> Self {
-        let Self::Refused(refused) = &mut self else {
-            return self;
-        };
-
-        // For `OperationNotAllowed`, such a follower would advise allowing transfers. `Malformed`
-        // keeps our text, but for anything except an operation, it would report a new protocol.
-        if let Refusal::FeeTooHigh { .. } = refused.refusal {
-            let reason = refused.text(RefusalContext::default());
-            refused.refusal = Refusal::Malformed { reason };
-        } else if refused.refusal == Refusal::ForeignProof {
-            refused.refusal = Refusal::NotBlsKey;
-        }
-        self
     }
 
     /// Returns the outcome as a label for logs and metrics.

@@ -42,20 +42,7 @@ impl ForwardHandler {
         let response = match request.action {
             ForwardedAction::Sign(request) => {
                 let forwarded = Some(ForwardContext { from, remaining });
-                let mut reply = self.key_holder()?.sign(request, forwarded).await;
-                if !context
-                    .peers
-                    .read(from, |peer| peer.extensions.knows_below_head)
-                {
-                    reply = reply.without_below_head();
-                }
-                if !context
-                    .peers
-                    .read(from, |peer| peer.extensions.knows_cost_refusals)
-                {
-                    reply = reply.without_cost_refusals();
-                }
-                codec::encode(&reply)
+                codec::encode(&self.key_holder()?.sign(request, forwarded).await)
             }
             ForwardedAction::KeyStatus(keys) => {
                 codec::encode(&self.key_holder()?.key_status(&keys))

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::cluster::Context;
 use crate::config::plus_round_trips;
 use crate::hello::baseline::{Baseline, ExpandError};
-use crate::hello::{accepts_deltas, offer_deltas, pad};
+use crate::hello::pad;
 use crate::peers::peer_table::{NumberedHello, PeerState};
 use crate::peers::transport::{CallError, PACKET_MAX, RequestKind};
 use crate::peers::trust::PeerTrust;
@@ -102,8 +102,7 @@ impl HelloChannel {
                         .finish_call(peer, request, reply, probed_at)
                         .map_err(CallError::unknown);
                 }
-                // The peer may have a different baseline, or have been rolled back to a version
-                // without deltas.
+                // The peer may have a different baseline.
                 Err(CallError::NotHandled(_)) if started.elapsed() < timeout => {}
                 Err(error) => return Err(error),
             }
@@ -136,8 +135,7 @@ impl HelloChannel {
             (body, None)
         };
 
-        let mut reply = respond(codec::decode(&request).map_err(CallError::not_handled)?).await;
-        offer_deltas(&mut reply.hello.hello);
+        let reply = respond(codec::decode(&request).map_err(CallError::not_handled)?).await;
         let encoded = codec::encode(&reply).map_err(CallError::not_handled)?;
         let response = match baseline {
             Some(baseline) => baseline
@@ -172,7 +170,7 @@ impl HelloChannel {
         probed_at: Instant,
     ) -> Result<HelloReply, CodecError> {
         let decoded: HelloReply = codec::decode(&reply)?;
-        if decoded.trust == PeerTrust::Trusted && accepts_deltas(&decoded.hello.hello) {
+        if decoded.trust == PeerTrust::Trusted {
             self.outgoing.lock().insert(
                 peer,
                 Outgoing {

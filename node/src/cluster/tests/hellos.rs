@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use raft_store::codec;
 use raft_store::hello::Boot;
 use rules::NodeId;
 use rules::member::Fingerprint;
@@ -17,8 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::simulated::bootstrapped;
 use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
-use crate::cluster::gossip::hello_channel::HelloReply;
-use crate::hello::{ChainMonitorReport, Tag};
+use crate::hello::ChainMonitorReport;
 use crate::peers::transport::{
     CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
 };
@@ -44,7 +42,6 @@ enum Fault {
     LargePacketsLost,
     RepliesLost,
     Duplicates,
-    OlderVersion,
 }
 
 impl Tap {
@@ -71,25 +68,12 @@ impl Tap {
         if fault == Some(Fault::LargePacketsLost) && length >= PACKET_MAX.into() {
             return pending().await;
         }
-        if fault == Some(Fault::OlderVersion) && request.kind == RequestKind::HelloDelta {
-            return Err(CallError::not_handled("there is no request 8"));
-        }
 
-        let mut response = self.service.handle(peer, request.clone()).await?;
+        let response = self.service.handle(peer, request.clone()).await?;
         self.state.lock().bytes += length + response.body.len();
         match fault {
             Some(Fault::RepliesLost) => pending().await,
             Some(Fault::Duplicates) => self.service.handle(peer, request).await,
-            Some(Fault::OlderVersion) => {
-                let mut reply: HelloReply = codec::decode(&response.body).unwrap();
-                reply
-                    .hello
-                    .hello
-                    .raw_extensions
-                    .remove(&Tag::AcceptsDeltas.into());
-                response.body = codec::encode(&reply).unwrap();
-                Ok(response)
-            }
             Some(Fault::LargePacketsLost) | None => Ok(response),
         }
     }
@@ -251,18 +235,6 @@ async fn compression_resumes_after_lost_replies() {
 
     tap.reset(None);
     nodes[&NodeId(1)].sees(is_healthy).await;
-    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
-    assert_eq!(tap.count(RequestKind::Hello), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_rolled_back_peer_gets_full_hellos_until_it_is_upgraded_r34() {
-    let (nodes, tap) = tapped_cluster().await;
-    tap.reset(Some(Fault::OlderVersion));
-    assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
-    assert_eq!(tap.count(RequestKind::HelloDelta), 1);
-
-    tap.reset(None);
     assert_stays(&nodes[&NodeId(1)], "healthy", is_healthy).await;
     assert_eq!(tap.count(RequestKind::Hello), 1);
 }

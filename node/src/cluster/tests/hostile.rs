@@ -130,14 +130,10 @@ fn an_invitation_cannot_inject_text_into_a_file() {
 
         let mut response: JoinResponse = inventor.generate(seed).unwrap();
         // The joining node takes only the settings whose names it knows.
-        response.times = Default::default();
         response.settings = Default::default();
-        response.heartbeat_url = Default::default();
-        if let Some(inherited) = &mut response.inherited {
-            inherited.times.clear();
-            inherited.limits.clear();
-            inherited.heartbeat_url = None;
-        }
+        response.inherited.times.clear();
+        response.inherited.limits.clear();
+        response.inherited.heartbeat_url = None;
         assert!(
             !serde_json::to_string(&response)
                 .unwrap()

@@ -196,15 +196,8 @@ impl PeerState {
 
     /// Returns whether the peer trusts the given boot of a third node.
     pub(crate) fn trusts(&self, node: NodeId, boot: Boot) -> bool {
-        let Some(extensions) = self.trusted_extensions() else {
-            return false;
-        };
-
-        match &extensions.trusted_boots {
-            Some(boots) => boots.get(&node) == Some(&boot),
-            // Versions up to 0.4.0 don't report whom they trust.
-            None => true,
-        }
+        self.trusted_extensions()
+            .is_some_and(|extensions| extensions.trusted_boots.get(&node) == Some(&boot))
     }
 
     /// Returns a reason to reject `boot` if it may be a clone that runs alongside the trusted boot.

@@ -112,16 +112,10 @@ impl Refused {
                 "no keys for the source contract {key}: it is not enrolled; see {UNKNOWN_KEY_MARKER} \
                  list`, or enroll it with `quorate key enroll`"
             ),
-            Refusal::VersionNotSupported { version } => {
-                let advice = match version {
-                    0 | 1 => {
-                        "tz4 needs version 2 or later; use an Octez release for protocol 023 or later"
-                    }
-                    // Only a node that runs 0.8.0 or earlier refuses these.
-                    2.. => "upgrade Quorate on every node",
-                };
-                format!("signature version {version} is not supported for {key}: {advice}")
-            }
+            Refusal::VersionNotSupported { version } => format!(
+                "signature version {version} is not supported for {key}: tz4 needs version 2 or \
+                 later; use an Octez release for protocol 023 or later"
+            ),
             Refusal::NotAuthenticated if context.is_proof_of_possession => format!(
                 "missing authentication signature field: octez-client sends none for a proof of \
                  possession. Run `quorate key prove-possession {key}` on a node, and pass its \

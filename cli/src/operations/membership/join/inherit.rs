@@ -27,7 +27,7 @@ pub(super) async fn write_config(
         name: &response.name,
         address,
         octez_node: octez_node.as_ref(),
-        cluster: &response.equal_settings(),
+        cluster: &response.inherited,
     };
     config.write(machine)?;
 
