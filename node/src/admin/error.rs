@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use raft_store::replica::CommitError;
-use rules::command::{AUTO_MODE_FORMAT, Refusal};
+use rules::command::Refusal;
 use status::Facts;
 
 use super::types::ErrorBody;
@@ -38,14 +38,6 @@ impl ApiError {
         let text = match error {
             ProposeError::Commit(error) => return error.into(),
             ProposeError::Refused(refusal) => return refusal.into(),
-            ProposeError::Format {
-                format: AUTO_MODE_FORMAT,
-                reason,
-            } => format!(
-                "refused: `auto` signatures require version 0.8.0 or later on every node, but \
-                 {}, or use `--signatures recorded`",
-                reason.describe(facts)
-            ),
             ProposeError::Format { reason, .. } => {
                 format!("refused: {error}, but {}", reason.describe(facts))
             }

@@ -15,7 +15,6 @@ use super::{Capabilities, Ticker, View};
 use crate::config::Times;
 use crate::exit::{Cause, Exit, ExitError};
 use crate::keys::KeystoreTiming;
-use crate::log_limiter::LogLimiter;
 use crate::peers::link::Clients;
 use crate::peers::peer_table::PeerTable;
 use crate::peers::transport::CallError;
@@ -37,8 +36,6 @@ pub(super) struct Context {
     pub(super) view: watch::Sender<View>,
     pub(super) capabilities: watch::Sender<Capabilities>,
     pub(super) keystore_timing: Mutex<KeystoreTiming>,
-    /// Limits the warnings about forwarded commands that were not proposed, which followers retry.
-    pub(super) unproposed_log: LogLimiter,
     /// The first fatal error, which makes the process exit.
     pub(super) exit_error: watch::Sender<Option<ExitError>>,
     /// The background tasks, which are aborted at shutdown.

@@ -137,7 +137,7 @@ impl Inner {
                 let request: ForwardedRequest =
                     codec::decode(&body).map_err(CallError::not_handled)?;
                 self.forward_handler
-                    .handle(&self.context, &raft_node.replica, request, peer.id)
+                    .handle(&raft_node.replica, request, peer.id)
                     .await
             }
         }

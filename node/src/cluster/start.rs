@@ -34,7 +34,6 @@ use super::{
 use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Cause, Exit, ExitError};
 use crate::http_client::describe;
-use crate::log_limiter::LogLimiter;
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::link::{Clients, LinkFactory};
 use crate::peers::peer_table::PeerTable;
@@ -334,7 +333,6 @@ fn assemble_components(setup: Setup) -> Arc<Inner> {
         view: watch::Sender::new(View::default()),
         capabilities: watch::Sender::new(Capabilities::default()),
         keystore_timing: Mutex::default(),
-        unproposed_log: LogLimiter::per_minute(1),
         tasks: vital_tasks(exit_error.clone()),
         exit_error,
     });

@@ -111,8 +111,8 @@ async fn refusal(
     }
     if roster.log_format < REDUNDANT_BAKERS_FORMAT {
         return Some(
-            "Redundant bakers can harm consensus until all nodes are upgraded. To see their \
-             versions, run `quorate status --verbose` on a node."
+            "The cluster can't coordinate redundant bakers until all of its nodes are reachable. \
+             To see which one is missing, run `quorate status` on a node."
                 .to_owned(),
         );
     }

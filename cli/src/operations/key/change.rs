@@ -94,7 +94,10 @@ impl KeyChange {
             if authorized_keys.len() > policy.authorized_key_hashes().len().max(1)
                 && !reports.has_share(key)
             {
-                print_second_baker_advice(roster.as_ref());
+                output::paragraph(&format!(
+                    "If the new authorized key is for a second baker:\n{}",
+                    redundant_bakers_advice()
+                ));
             }
 
             let question = format!("Apply these changes to {key}?");
@@ -311,8 +314,7 @@ async fn drain(node: &AdminClient, mut change: ChangeOutput) -> Result<ChangeOut
     Ok(change)
 }
 
-/// Ignores errors, because the [roster](Roster) only feeds warnings and version 0.6.0 doesn't serve
-/// it.
+/// Ignores errors, because the [roster](Roster) only feeds warnings.
 async fn fetch_roster(node: &AdminClient) -> Option<Roster> {
     node.roster().await.ok()
 }
@@ -350,17 +352,6 @@ fn lockout_warning(key: &RosterKey, authorized_keys: &BTreeSet<PublicKeyHash>) -
          refused",
         key.key
     ))
-}
-
-fn print_second_baker_advice(roster: Option<&Roster>) {
-    if roster.is_some_and(|roster| roster.log_format >= REDUNDANT_BAKERS_FORMAT) {
-        output::paragraph(&format!(
-            "If the new authorized key is for a second baker:\n{}",
-            redundant_bakers_advice()
-        ));
-    } else {
-        output::danger("do not start a second baker until all nodes run this version");
-    }
 }
 
 pub(super) fn nothing_changed(reason: String) -> ExitError {

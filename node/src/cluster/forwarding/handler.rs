@@ -10,9 +10,8 @@ use rules::change::StopRecords;
 use tezos::PublicKeyHash;
 
 use super::{ForwardedAction, ForwardedRequest, TIMEOUT_MAX};
+use crate::cluster::after;
 use crate::cluster::keys::key_holder::{ForwardContext, KeyHolder, KeyReceiver};
-use crate::cluster::state::log_format::activate_format_for_forwarded;
-use crate::cluster::{Context, after};
 use crate::peers::transport::CallError;
 
 /// Looks up this node's records of why keys were disabled.
@@ -31,7 +30,6 @@ impl ForwardHandler {
     /// Handles a request from node `from`, and returns the encoded response.
     pub(in crate::cluster) async fn handle(
         &self,
-        context: &Context,
         replica: &Replica,
         request: ForwardedRequest,
         from: NodeId,
@@ -59,12 +57,7 @@ impl ForwardHandler {
                 None => return Err(CallError::not_handled("this node is starting")),
             },
             ForwardedAction::Propose(command) => {
-                let commit = async {
-                    // Followers up to version 0.7.0 leave activating the log format to the leader.
-                    activate_format_for_forwarded(context, replica, &command, deadline).await?;
-                    replica.propose(command, deadline).await
-                };
-                codec::encode(&commit.await)
+                codec::encode(&replica.propose(command, deadline).await)
             }
             ForwardedAction::ReceiveKey(key, step) => {
                 codec::encode(&self.key_receiver()?.receive(from, key, step).await)

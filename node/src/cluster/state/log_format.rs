@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use raft_store::replica::{CommitError, Committed, Replica};
 use rules::NodeId;
 use rules::command::{FORMAT, OperatorCommand, Refusal};
-use rules::log_format::{
-    INITIAL_FORMAT, needed_by_command, needed_by_state, refusal_after_activation,
-};
+use rules::log_format::{INITIAL_FORMAT, needed_by_state, refusal_after_activation};
 use status::Facts;
 use tokio::time::{Instant, sleep_until};
 
@@ -68,68 +66,6 @@ impl Cluster {
     }
 }
 
-/// Activates the format for a command that a follower has forwarded. Versions up to 0.7.0 leave
-/// that to the leader.
-///
-/// `Ok` means that the caller should propose the command, even if nothing was activated.
-pub(in crate::cluster) async fn activate_format_for_forwarded(
-    context: &Context,
-    replica: &Replica,
-    command: &OperatorCommand,
-    deadline: Instant,
-) -> Result<(), CommitError> {
-    let format = needed_by_command(&replica.state(), command);
-    if is_active(replica, format) {
-        return Ok(());
-    }
-
-    match check_support(context, replica, format) {
-        Ok(()) => {}
-        // The older node can read the command, and `activate_pending_format` activates the format
-        // after the upgrade.
-        Err(FormatUnavailable::Outdated(_)) if is_active(replica, command.format()) => {
-            return Ok(());
-        }
-        Err(unavailable) => {
-            log_unproposed(context, format, unavailable);
-            // Every version takes this to mean that nothing was proposed, and retries.
-            return Err(CommitError::NotLeader { leader: None });
-        }
-    }
-
-    // Don't rule out a downgrade for a command that will be refused when it is applied. The barrier
-    // makes the prediction use current state, which a new leader may not have yet.
-    replica.read_barrier(deadline).await?;
-    if predict_refusal(context, replica, command).is_some() {
-        return Ok(());
-    }
-
-    let result = replica
-        .propose(OperatorCommand::Format { format }, deadline)
-        .await;
-    log_activation(format, &result);
-    result.map(drop)
-}
-
-/// The follower's error can't carry the reason, so the operator has to find it in the leader's log.
-fn log_unproposed(context: &Context, format: u16, unavailable: FormatUnavailable) {
-    if !context.unproposed_log.try_acquire() {
-        return;
-    }
-
-    let (node, reason) = match unavailable {
-        FormatUnavailable::Outdated(id) => (id, "runs an older version; upgrade it"),
-        FormatUnavailable::Unreported(id) => (
-            id,
-            "has not reported its version; make sure that it is running",
-        ),
-    };
-    tracing::warn!(
-        format,
-        "cannot propose a forwarded command that needs a new log format: node {node} {reason}"
-    );
-}
-
 /// Treats format 0, where none has been committed yet, as the initial format, as the rules do.
 pub(in crate::cluster) fn is_active(replica: &Replica, format: u16) -> bool {
     format <= replica.state().format.max(INITIAL_FORMAT)
@@ -144,7 +80,7 @@ pub(in crate::cluster) fn predict_refusal(
     refusal_after_activation(&replica.state(), command, (context.clock)().as_secs())
 }
 
-/// Activates a format that the state already needs, once the last node is upgraded. Only for the
+/// Activates a format that the stored state already needs, once every node can read it. Only for the
 /// leader.
 pub(in crate::cluster) async fn activate_pending_format(context: &Context, replica: &Replica) {
     let active = replica.state().format;

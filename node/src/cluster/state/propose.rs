@@ -52,9 +52,8 @@ impl Cluster {
 
     /// Activates the log format that `command` needs.
     ///
-    /// **Invariant:** this version authorizes a second baker without format 3 only if a node is
-    /// known to be too old for it. The format must come first, because that command records what
-    /// the first baker has already received.
+    /// **Invariant:** the format comes first, because the command that authorizes a second baker
+    /// records what the first one has already received.
     async fn activate_format_for(
         &self,
         command: &OperatorCommand,
@@ -68,18 +67,9 @@ impl Cluster {
             return Ok(());
         }
 
-        match self
-            .wait_for_format_support(replica, format, deadline)
+        self.wait_for_format_support(replica, format, deadline)
             .await
-        {
-            Ok(()) => {}
-            // The older node can read the command, and the leader activates the format after the
-            // upgrade.
-            Err(FormatUnavailable::Outdated(_)) if is_active(replica, command.format()) => {
-                return Ok(());
-            }
-            Err(reason) => return Err(ProposeError::Format { format, reason }),
-        }
+            .map_err(|reason| ProposeError::Format { format, reason })?;
 
         // Activation rules out a downgrade, so don't do it for a command that would be refused.
         self.catch_up(deadline).await?;
