@@ -284,10 +284,9 @@ impl Route {
 
         let caller_hangs_up = async {
             match kind {
-                RequestKind::Watch
-                | RequestKind::Snapshot
-                | RequestKind::LegacyFencing
-                | RequestKind::Announcement => answered.closed().await,
+                RequestKind::Watch | RequestKind::Snapshot | RequestKind::Announcement => {
+                    answered.closed().await
+                }
                 RequestKind::Hello
                 | RequestKind::HelloDelta
                 | RequestKind::Raft
@@ -371,7 +370,7 @@ fn connect(
         return Err(refused("the peer has another key"));
     }
 
-    let id = if matches!(kind, RequestKind::Announcement | RequestKind::LegacyFencing) {
+    let id = if kind == RequestKind::Announcement {
         UNPINNED
     } else {
         listener

@@ -127,7 +127,7 @@ impl Inner {
             RequestKind::Join => {
                 codec::encode(&join::binding_for(raft_node, peer)?).map_err(CallError::not_handled)
             }
-            RequestKind::LegacyFencing | RequestKind::Announcement => Err(CallError::not_handled(
+            RequestKind::Announcement => Err(CallError::not_handled(
                 "announcements and fencing orders cannot be sent as member requests",
             )),
             RequestKind::Watch => Err(CallError::not_handled("a watch request has no response")),

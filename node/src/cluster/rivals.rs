@@ -14,7 +14,7 @@
 
 mod fencing;
 mod history;
-mod legacy;
+mod presumption;
 mod probing;
 mod recovery;
 mod removal;

@@ -12,6 +12,7 @@ mod hostile;
 mod idle;
 mod impostors;
 mod leaders;
+mod lost_nodes;
 mod read_barrier;
 mod restarts;
 pub(crate) mod simulated;

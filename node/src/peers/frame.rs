@@ -23,14 +23,14 @@ use super::FORMAT;
 use super::transport::{CallError, PeerMessage, RequestKind, SNAPSHOT_MAX};
 
 /// The code of each request. A code never changes, and is never reused.
-const REQUEST_CODES: [(RequestKind, u8); 9] = [
+const REQUEST_CODES: [(RequestKind, u8); 8] = [
     (RequestKind::Hello, 0),
     (RequestKind::Raft, 1),
     (RequestKind::Snapshot, 2),
     (RequestKind::Forward, 3),
     (RequestKind::Join, 4),
     (RequestKind::Watch, 5),
-    (RequestKind::LegacyFencing, 6),
+    // Code 6 is retired. Version 0.12.0 still sends it beside an announcement, whose reply it uses.
     (RequestKind::Announcement, 7),
     (RequestKind::HelloDelta, 8),
 ];
@@ -149,7 +149,7 @@ const fn body_max(kind: RequestKind) -> usize {
         RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Raft | RequestKind::Forward => {
             MAX_FRAME
         }
-        RequestKind::LegacyFencing | RequestKind::Announcement => DISCOVERY_BODY_MAX,
+        RequestKind::Announcement => DISCOVERY_BODY_MAX,
         RequestKind::Join | RequestKind::Watch => 0,
     }
 }

@@ -70,10 +70,7 @@ impl PeerClient {
         // and only detects that the peer has exited.
         let dedicated = Lane::default();
         let lane = match request.kind {
-            RequestKind::Watch
-            | RequestKind::Snapshot
-            | RequestKind::LegacyFencing
-            | RequestKind::Announcement => &dedicated,
+            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Announcement => &dedicated,
             RequestKind::Hello
             | RequestKind::HelloDelta
             | RequestKind::Raft

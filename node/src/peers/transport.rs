@@ -124,8 +124,6 @@ pub enum RequestKind {
     Join,
     /// Has no body and is never answered, so the call fails as soon as the receiver exits.
     Watch,
-    /// The predecessor of [`Self::Announcement`], used by version 0.6.0.
-    LegacyFencing,
     /// A cluster announcement, which nodes of any cluster can send.
     Announcement,
 }

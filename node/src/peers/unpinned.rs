@@ -47,7 +47,7 @@ impl UnpinnedService {
 impl PeerService for UnpinnedService {
     fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
         match kind {
-            RequestKind::LegacyFencing | RequestKind::Announcement => Ok(()),
+            RequestKind::Announcement => Ok(()),
             RequestKind::Hello
             | RequestKind::HelloDelta
             | RequestKind::Raft

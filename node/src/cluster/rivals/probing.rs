@@ -135,102 +135,57 @@ impl Rivals {
     /// that hasn't been fenced yet.
     pub(super) async fn probe_repeatedly(self: Arc<Self>, address: Address) {
         loop {
-            let lost_node = self.with_local_cluster(|local| {
+            let expects_lost_node = self.with_local_cluster(|local| {
                 local
                     .lost_clusters()
                     .flat_map(|(_, lost)| lost.unfenced_nodes())
-                    .find(|(_, node)| node.address == address)
-                    .map(|(_, node)| node.fingerprint)
+                    .any(|(_, node)| node.address == address)
             });
-            let interval = if lost_node.is_some() {
+            let interval = if expects_lost_node {
                 self.context.times.hello_interval
             } else {
                 PROBE_INTERVAL
             };
-            tokio::join!(self.probe(&address, lost_node), sleep(interval));
+            tokio::join!(self.probe(&address), sleep(interval));
         }
     }
 
-    /// Exchanges announcements once. `lost_node` is any unfenced node expected at `address`.
-    async fn probe(self: &Arc<Self>, address: &Address, lost_node: Option<Fingerprint>) {
-        let Ok(body) = codec::encode(&self.own_announcement().await) else {
+    async fn probe(self: &Arc<Self>, address: &Address) {
+        let Some((sender, mut reply)) = self.exchange_announcements(address).await else {
             return;
         };
 
-        // A lost node that runs 0.6.0 waits only two seconds for its fencing order, so try both
-        // protocols at once instead of falling back after a rejection.
-        let legacy_probe = async {
-            let sender = lost_node?;
-            Some((sender, self.probe_legacy(address, sender).await?))
-        };
-        let (rejected_by, legacy_reply) =
-            tokio::join!(self.send_announcement(address, body), legacy_probe);
-
-        // Current versions answer both protocols. A legacy reply says less, so use it only if the
-        // node rejected the announcement or reports having been fenced.
-        if let Some((sender, reply)) = legacy_reply
-            && (rejected_by.is_some() || reply.is_fenced())
-        {
-            self.on_probe_reply(address, sender, reply).await;
-            return;
-        }
-
-        let Some(sender) = rejected_by else {
-            return;
-        };
-        if let Some(reply) = self.probe_legacy(address, sender).await {
-            self.on_probe_reply(address, sender, reply).await;
-        }
-    }
-
-    /// Sends an encoded announcement and handles the reply. If the node rejects the request, as
-    /// versions up to 0.6.0 do, returns its node key.
-    async fn send_announcement(
-        self: &Arc<Self>,
-        address: &Address,
-        body: Vec<u8>,
-    ) -> Option<Fingerprint> {
-        let (sender, response) = self
-            .call_unpinned(address, RequestKind::Announcement, body)
-            .await?;
-        match response {
-            Ok(response) => {
-                let reply = decode_announcement(&response.body).ok()?;
-                self.on_probe_reply(address, sender, reply).await;
-                None
-            }
-            Err(CallError::NotHandled(_)) => Some(sender),
-            Err(CallError::Unknown(_)) => None,
-        }
-    }
-
-    async fn on_probe_reply(
-        self: &Arc<Self>,
-        address: &Address,
-        sender: Fingerprint,
-        mut reply: Announcement,
-    ) {
         // Report the address at which we reached the node, not the one that it claims.
         reply.address = address.clone();
         self.on_announcement(sender, reply).await;
     }
 
-    /// Sends a request to whichever node listens at `address`, and returns its node key and its
-    /// response.
-    pub(super) async fn call_unpinned(
+    /// Sends our announcement to whichever node listens at `address`, and returns its node key and
+    /// its own announcement.
+    async fn exchange_announcements(
         &self,
-        address: &str,
-        kind: RequestKind,
-        body: Vec<u8>,
-    ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
-        let boot = self.context.data_dir.boot();
-        let message = PeerMessage { boot, body };
-        let request = PeerRequest { kind, message };
-        self.context
-            .clients
-            .transport
+        address: &Address,
+    ) -> Option<(Fingerprint, Announcement)> {
+        let request = PeerRequest {
+            kind: RequestKind::Announcement,
+            message: PeerMessage {
+                boot: self.context.data_dir.boot(),
+                body: codec::encode(&self.own_announcement().await).ok()?,
+            },
+        };
+        let transport = &self.context.clients.transport;
+        let (sender, response) = transport
             .call_unpinned(address, request, DISCOVERY_TIME)
-            .await
+            .await?;
+
+        let reply = match response {
+            Ok(response) => decode_announcement(&response.body).ok()?,
+            Err(CallError::NotHandled(_)) => {
+                self.with_local_cluster(|local| self.presumed_announcement(local, sender))?
+            }
+            Err(CallError::Unknown(_)) => return None,
+        };
+        Some((sender, reply))
     }
 
     /// Answers a probe, which can come from anyone who can reach the peer port.
@@ -240,10 +195,6 @@ impl Rivals {
         ip: Option<IpAddr>,
         request: PeerRequest,
     ) -> Result<Vec<u8>, CallError> {
-        if request.kind == RequestKind::LegacyFencing {
-            return self.answer_legacy(sender, &request.message.body).await;
-        }
-
         let mut announcement = decode_announcement(&request.message.body)?;
         // The operator may need to block the sender, so report the connection's real IP address.
         if let Some(ip) = ip {

@@ -34,6 +34,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The network, and a log of what happened.
 #[derive(Debug, Default)]
 pub(crate) struct World {
+    /// The keys of nodes outside the cluster that reject every request, by address.
+    pub(super) strangers: Mutex<BTreeMap<String, Fingerprint>>,
     pub(crate) ports: Mutex<BTreeMap<String, Port>>,
     pub(crate) events: Mutex<Vec<String>>,
     started_at: Mutex<Option<Instant>>,
@@ -207,14 +209,15 @@ impl Transport for Endpoint {
         })
     }
 
-    /// These tests have only one cluster, so probes for other clusters go unanswered.
+    /// These tests have only one cluster, so no probe gets an announcement in return.
     fn call_unpinned<'a>(
         &'a self,
-        _address: &'a str,
+        address: &'a str,
         _request: PeerRequest,
         _time: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>> {
-        Box::pin(async { None })
+        let stranger = lock(&self.world.strangers).get(address).copied();
+        Box::pin(async move { Some((stranger?, Err(CallError::not_handled("unknown request")))) })
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
