@@ -7,7 +7,6 @@ pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connect;
-mod downgrade;
 pub(crate) mod drill;
 pub(crate) mod key;
 pub(crate) mod membership;

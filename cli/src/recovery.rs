@@ -29,7 +29,7 @@ use rules::command::{Enrollment, IMPORTS_MAX, ImportedWatermark};
 use rules::lost_cluster::{LostCluster, LostNode};
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
-use rules::state::{Chains, EnrolledKey, Policy, SignatureMode};
+use rules::state::{Chains, EnrolledKey, Policy};
 use rules::{ClusterId, NodeId};
 use tezos::{ChainId, Level, PublicKeyHash};
 
@@ -170,10 +170,6 @@ impl OldCluster {
         self.signed_levels
             .for_key(key.public_key.hash())
             .any(|(chain, level)| is_newer_watermark(key, chain, level))
-    }
-
-    pub(crate) fn signature_modes(&self) -> impl Iterator<Item = SignatureMode> {
-        self.keys.values().map(|key| key.enrolled.policy.signatures)
     }
 
     /// Checks that too few disks have survived to simply restart the old cluster.

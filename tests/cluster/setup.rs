@@ -65,7 +65,6 @@ const AUTHORIZED_KEY: &str = "
 
 /// Precedes the confirmation of a recovery that restores a key with `auto` signatures.
 const NO_DOWNGRADE: &str = r#"
-    This enrolls a key with `auto` signatures, after which no node can be downgraded to 0.7.0.
     See /usr/share/doc/quorate/upgrade.md."#;
 
 const ENROLL: &str = "

@@ -1,16 +1,15 @@
-//! Warns about key changes that are allowed, but would cost a baker signatures, expose its funds
-//! or rule out a downgrade.
+//! Warns about key changes that are allowed, but would cost a baker signatures or expose its
+//! funds.
 
 use node::admin::KeyReports;
-use rules::command::{AUTO_MODE_FORMAT, OperatorCommand};
+use rules::command::OperatorCommand;
 use rules::cost::{Permission, Risk, costliest};
-use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
+use rules::state::{EnrolledKey, KeyRole, State};
 use status::manual;
 use status::phrasing::join_with_and;
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
-use crate::ui::output;
 
 /// Returns the warnings that would apply after these commands and don't apply already.
 ///
@@ -33,35 +32,6 @@ pub fn caused_by<'a>(
     after.retain(|warning| !before.contains(warning));
     after.extend(multisig_keys_that_would_bake(&current, &state));
     after
-}
-
-/// Prints a note if these commands create the first key with `auto` signatures, which activates log
-/// format 4. A cluster without keys is new, so it has no upgrade to roll back.
-pub(crate) fn note_if_irreversible<'a>(
-    reports: &KeyReports,
-    commands: impl IntoIterator<Item = &'a OperatorCommand>,
-) {
-    let modes: Vec<_> = reports
-        .keys
-        .iter()
-        .filter_map(|key| Some(key.enrolled.as_ref()?.policy.signatures))
-        .collect();
-    if modes.is_empty()
-        || modes.contains(&SignatureMode::Auto)
-        || !reports.auto_signatures_available
-    {
-        return;
-    }
-
-    if commands
-        .into_iter()
-        .any(|command| command.format() == AUTO_MODE_FORMAT)
-    {
-        output::paragraph(
-            "Once any key has used `auto` signatures, no node can be downgraded to 0.7.0. If you \
-             may still need to roll back, choose `recorded` signatures.",
-        );
-    }
 }
 
 fn warnings_for(reports: &KeyReports, state: &State) -> Vec<String> {

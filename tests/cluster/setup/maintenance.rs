@@ -194,7 +194,7 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         .play(BAKER)
         .play(SECRET);
     setup
-        .play("Recovering $BAKER. ... downgraded to 0.7.0. ... If an old node")
+        .play("Recovering $BAKER. ... If an old node")
         .play("... (yes/no): «yes» Signing starts at level * in about * minutes.")
         .play("... 3. Node * of the lost cluster ... forget *")
         .play(INVITE);

@@ -12,7 +12,7 @@ use tezos::sanitize::shell_quote;
 use super::finding::{Finding, LocalCode};
 use crate::local::machine::{Machine, service_property};
 use crate::local::worker::Task;
-use crate::operations::downgrade::REINSTALL_ADVICE;
+use crate::operations::next_steps::REINSTALL_ADVICE;
 
 const FREE_BYTES_MIN: u64 = 256 << 20;
 const FREE_INODES_MIN: u64 = 32;

@@ -194,7 +194,6 @@ fn confirm(reports: &KeyReports, steps: &[Step], prompt: Prompt) -> Result<()> {
         output::print(&Text::plain(line));
     }
 
-    warnings::note_if_irreversible(reports, steps.iter().map(|step| &step.command));
     let warnings = warnings::caused_by(reports, steps.iter().map(|step| &step.command));
     prompt.confirm_despite(&warnings, "Apply these changes?")
 }

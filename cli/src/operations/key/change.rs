@@ -15,7 +15,7 @@ use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
 use rules::change::{self, Intent, Resume, Stop, plan};
-use rules::command::{OperatorCommand, REDUNDANT_BAKERS_FORMAT, Refusal};
+use rules::command::{OperatorCommand, Refusal};
 use rules::state::{EnrolledKey, Policy};
 use serde::Serialize;
 use status::phrasing::redundant_bakers_advice;
@@ -83,7 +83,6 @@ impl KeyChange {
                 generation,
                 edit: Box::new(edit),
             };
-            warnings::note_if_irreversible(&reports, [&command]);
             let mut warnings = warnings::caused_by(&reports, [&command]);
 
             let roster = fetch_roster(&node).await;

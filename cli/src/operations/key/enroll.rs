@@ -273,7 +273,6 @@ impl Enroll {
             }
         }
 
-        warnings::note_if_irreversible(reports, steps.iter().map(|step| &step.command));
         let warnings = warnings::caused_by(reports, steps.iter().map(|step| &step.command));
         let question = match steps {
             [_] => {

@@ -69,7 +69,6 @@ impl Add {
         enrollment
             .choose_authorized_keys(&self.authorized_keys, &self.sources.secret_key_files)
             .await?;
-        enrollment.note_if_irreversible().await?;
         Ok(Some(enrollment))
     }
 }

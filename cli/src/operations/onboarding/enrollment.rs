@@ -27,7 +27,7 @@ use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::stopping::stop_instruction;
 use crate::operations::key::observation_period::first_level;
 use crate::operations::key::parse::KeyRef;
-use crate::operations::{downgrade, next_steps};
+use crate::operations::next_steps;
 use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
 use crate::{Result, keys_file};
 
@@ -41,8 +41,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// Nothing enforces the order of the steps, which is:
 ///
 /// 1. `store_keys` or `with_new_keys` settles which baking keys the later steps apply to.
-/// 2. `choose_authorized_keys`, and then `note_if_irreversible`. Skipping the choice would leave
-///    authentication off.
+/// 2. `choose_authorized_keys`. Skipping it would leave authentication off.
 /// 3. `ask_if_old_signer_has_stopped` and, if it hasn't, `wait_for_old_signer`. A rotation skips
 ///    both, because its keys have no old signer.
 /// 4. `enroll`, which runs the full preflight check regardless of the earlier answers.
@@ -163,24 +162,6 @@ impl<'a> PendingEnrollment<'a> {
 
         let is_deliberate = self.prompt.is_attended() || !given.is_empty();
         authorized_keys::show(&self.authorized_keys, is_deliberate);
-        Ok(())
-    }
-
-    /// Tells the operator if enrolling these keys will rule out a downgrade. The first key with
-    /// `auto` signatures activates a log format that version 0.7.0 can't read.
-    pub(super) async fn note_if_irreversible(&self) -> Result<()> {
-        let reports = self.machine.admin_client()?.keys().await?;
-        // A cluster without keys is new, so it has no upgrade to roll back.
-        if reports.keys.iter().all(|key| key.enrolled.is_none()) {
-            return Ok(());
-        }
-
-        let modes = self
-            .baker
-            .keys
-            .iter()
-            .filter_map(|key| self.policy(key, &reports).signatures);
-        downgrade::note_if_irreversible(Some(&reports), modes);
         Ok(())
     }
 

@@ -116,7 +116,6 @@ impl Rotate {
             enrollment
                 .choose_authorized_keys(&self.authorized_key, &secret_key_files)
                 .await?;
-            enrollment.note_if_irreversible().await?;
             self.confirm(&unenrolled)?;
 
             if self.generate {

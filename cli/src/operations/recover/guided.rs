@@ -29,7 +29,7 @@ use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::chain;
 use crate::operations::onboarding::secrets::BackupKeys;
-use crate::operations::{downgrade, next_steps, with_progress};
+use crate::operations::{next_steps, with_progress};
 use crate::recovery::backups::{read, read_each};
 use crate::recovery::recovery_files;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
@@ -88,7 +88,6 @@ pub(crate) async fn from_survivor(
         });
     check_peers_unreachable(machine).await?;
     let confirm = async || {
-        downgrade::note_if_irreversible(None, old.signature_modes());
         Prompt::interactive_only().require(
             "\nRecovery creates a new cluster in which this node signs alone.\n\
              Are the other nodes lost for good?",
@@ -126,7 +125,7 @@ pub(crate) async fn from_backups(
     octez_node: &OctezNode,
     mut baker: Baker,
 ) -> Result<()> {
-    let reports = downgrade::expected_reports(&machine.admin_client()?).await?;
+    let reports = machine.admin_client()?.keys().await?;
     let keys = old.keys_to_activate(&reports);
     // None of `keys` is enabled here, so any that is enrolled must have been disabled.
     for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
@@ -184,7 +183,6 @@ pub(crate) async fn from_backups(
 
     output::paragraph(&format!("\nRecovering {}.", join_with_and(old.keys.keys())));
     output::eprint(&describe_age(old));
-    downgrade::note_if_irreversible(Some(&reports), old.signature_modes());
 
     let confirm = async || confirm_old_nodes_stopped(options.prompt);
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;

@@ -14,7 +14,6 @@ use super::restore::{
 use super::threshold;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::AdminClient;
-use crate::operations::downgrade;
 use crate::recovery::{FirstLevels, OldCluster};
 use crate::ui::{Progress, Prompt, output};
 use crate::{Result, migrate};
@@ -53,7 +52,6 @@ impl ManualRecovery {
         let commands = key_commands(&planned, &reports);
         let confirm = async || {
             self.show_plan(&planned, &reports);
-            downgrade::note_if_irreversible(Some(&reports), self.old.signature_modes());
             self.confirm_old_nodes_stopped()
         };
         let clearance = preflight
