@@ -19,11 +19,7 @@ impl Status {
             return self.node_screen();
         }
 
-        let mut sections = Vec::new();
-        // Version 0.1.0 sends no headline.
-        if !self.signing.title.is_empty() {
-            sections.push(vec![capitalize(&self.signing.to_string())]);
-        }
+        let mut sections = vec![vec![capitalize(&self.signing.to_string())]];
 
         let mut table = Table::default();
         table.row(["NODE", "ID", "ADDRESS", "STATE", "KEYS", "VERSION", ""].map(Text::plain));

@@ -88,7 +88,7 @@ impl AdminClient {
         Ok(status)
     }
 
-    /// Returns the content of the status page. Versions up to 0.7.0 don't support this request.
+    /// Returns the content of the status page.
     pub async fn overview(&self) -> Result<Overview> {
         self.send(self.http.get(url("/overview"))).await
     }
@@ -120,21 +120,7 @@ impl AdminClient {
 
     /// Returns what the nodes know about why these keys were disabled.
     pub(crate) async fn stop_records(&self, keys: &[PublicKeyHash]) -> Result<StopRecords> {
-        let request = self.http.post(url("/keys/stops")).json(keys);
-        let (status, body) = self.exchange(request).await?;
-        if status != StatusCode::NOT_FOUND {
-            return parse_response(status, &body);
-        }
-
-        // Versions up to 0.8.0 know only their current alarms.
-        let mut records = StopRecords::new();
-        for key in self.status().await?.keys {
-            if let Some(proof) = key.other_signer {
-                let record = records.entry(key.key).or_default();
-                record.note_other_signer(proof.generation, proof.chain, proof.sighting());
-            }
-        }
-        Ok(records)
+        self.post("/keys/stops", keys).await
     }
 
     /// Commits a command that needs no review. A refusal is an error.
@@ -189,14 +175,9 @@ impl AdminClient {
         self.post("/keys/reload", &retry_pins).await
     }
 
-    /// Makes the node check its files and update its status. Returns whether they are intact, or
-    /// `None` for versions up to 0.8.0, which can't check them.
-    pub(crate) async fn check_files(&self) -> Result<Option<bool>> {
-        let (status, body) = self.exchange(self.http.post(url("/files/check"))).await?;
-        if status == StatusCode::NOT_FOUND {
-            return Ok(None);
-        }
-        parse_response(status, &body)
+    /// Makes the node check its files and update its status. Returns whether they are intact.
+    pub(crate) async fn check_files(&self) -> Result<bool> {
+        self.send(self.http.post(url("/files/check"))).await
     }
 
     /// Returns whether the node was started with these keystores and can still open their files.
@@ -264,11 +245,6 @@ impl AdminClient {
     }
 
     async fn send<T: DeserializeOwned>(&self, request: reqwest::RequestBuilder) -> Result<T> {
-        let (status, body) = self.exchange(request).await?;
-        parse_response(status, &body)
-    }
-
-    async fn exchange(&self, request: reqwest::RequestBuilder) -> Result<(StatusCode, Vec<u8>)> {
         let _progress = Progress::start("Waiting for the local node to respond");
         let response = match request.send().await {
             Ok(response) => response,
@@ -280,7 +256,7 @@ impl AdminClient {
             .bytes()
             .await
             .map_err(|error| self.unknown_outcome(&error))?;
-        Ok((status, body.into()))
+        parse_response(status, &body)
     }
 
     fn connect_error(&self, error: &reqwest::Error) -> ExitError {

@@ -51,18 +51,8 @@ pub(super) fn final_error(log: &str) -> Option<ExitError> {
     }
 
     let message = lines.join("\n");
-    let cause = cause.unwrap_or_else(|| cause_in_older_log(&message));
+    let cause = cause.unwrap_or(Cause::Other);
     Some(ExitError::new(exit_from_code(code), message).with_cause(cause))
-}
-
-/// Versions up to 0.8.0 log no cause. Damage can be found by inspecting the files, but a downgrade
-/// can't once the newer version is back.
-fn cause_in_older_log(message: &str) -> Cause {
-    // No version writes format 0, but 0.7.0 reports it for a zeroed file.
-    if message.contains("this version reads") && !message.contains("format 0") {
-        return Cause::NewerFormat;
-    }
-    Cause::Other
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@
 
 use std::slice;
 
-use rules::change::{self, ChainView, Effect, Evidence, Intent, Objection, Resume};
+use rules::change::{self, ChainView, Effect, Evidence};
 use rules::command::OperatorCommand;
-use rules::state::{Chains, State};
+use rules::state::Chains;
 use status::Rival;
 use tokio::time::{Instant, timeout_at};
 
@@ -15,12 +15,11 @@ use super::error::ApiError;
 use super::types::CommandContext;
 use super::{Admin, key_status, objections};
 
-/// Returns the reason to refuse `command` as an error. Versions of the CLI up to 0.8.0 send no
-/// `context`.
+/// Returns the reason to refuse `command` as an error.
 pub(super) async fn check(
     admin: &Admin,
     command: &OperatorCommand,
-    context: Option<&CommandContext>,
+    context: &CommandContext,
 ) -> Result<(), ApiError> {
     check_settings(admin, command)
         .await
@@ -35,7 +34,7 @@ pub(super) async fn check(
 async fn check_effects(
     admin: &Admin,
     command: &OperatorCommand,
-    context: Option<&CommandContext>,
+    context: &CommandContext,
 ) -> Result<(), ApiError> {
     let deadline = admin.deadline();
     admin.cluster.catch_up(deadline).await?;
@@ -45,38 +44,15 @@ async fn check_effects(
     let replica = admin.cluster.replica().ok_or_else(ApiError::no_cluster)?;
     let effects = change::rehearse(&replica.state(), slice::from_ref(command))?;
 
-    let mut evidence = gather_evidence(admin, &effects, context, deadline).await;
-    let intent = match context {
-        Some(context) => context.intent,
-        None => intent_of_older_cli(command, &replica.state()),
-    };
-
-    // An older CLI hasn't looked for the evidence of a handover.
-    let lacks_evidence = effects.iter().any(|effect| {
-        change::review(effect, intent, &evidence).contains(&Objection::UnconfirmedHandover)
-    });
-    if lacks_evidence && let Some(octez_node) = &admin.config.octez_node {
-        let state = State::clone(&replica.state());
-        let view = evidence.chains.entry(octez_node.chain()).or_default();
-        timeout_at(
-            deadline,
-            octez_node.search_handovers(&effects, &state, view),
-        )
-        .await
-        .ok();
-    }
-
+    let evidence = gather_evidence(admin, &effects, context, deadline).await;
     for effect in &effects {
-        let objections = change::review(effect, intent, &evidence);
+        let objections = change::review(effect, context.intent, &evidence);
         if objections.is_empty() {
             continue;
         }
 
         tracing::warn!(%command, ?objections, "refused an operator command");
-        let explain = |objection| match context {
-            Some(_) => objections::refusal(effect.key, objection),
-            None => refusal_for_older_cli(effect, objection),
-        };
+        let explain = |objection| objections::refusal(effect.key, objection);
         let lines: Vec<_> = objections.into_iter().map(explain).collect();
         return Err(ApiError::conflict(lines.join("\n")));
     }
@@ -88,13 +64,11 @@ async fn check_effects(
 async fn gather_evidence(
     admin: &Admin,
     effects: &[Effect],
-    context: Option<&CommandContext>,
+    context: &CommandContext,
     deadline: Instant,
 ) -> Evidence {
     let keys: Vec<_> = effects.iter().map(|effect| effect.key).collect();
-    let mut chains = context
-        .map(|context| context.chains.clone())
-        .unwrap_or_default();
+    let mut chains = context.chains.clone();
 
     if let Some(octez_node) = &admin.config.octez_node
         && !chains.contains_key(&octez_node.chain())
@@ -117,37 +91,6 @@ async fn gather_evidence(
         stops: admin.records.gather_stop_records(&keys).await,
         claimed_elsewhere: Rival::keys_in_use(&admin.cluster.rivals()),
     }
-}
-
-/// An older CLI looks for other signers only before these two commands. It sends the same `Enable`
-/// for `key enable` as for a repeated `key apply`, so it can't lift a stop on purpose.
-fn intent_of_older_cli(command: &OperatorCommand, state: &State) -> Intent {
-    // A repeated recovery would pass for a handover, because it imports the current chain head.
-    let resume = if state.lost_clusters.is_empty() {
-        Resume::InHandover
-    } else {
-        Resume::Never
-    };
-
-    Intent {
-        has_passed_preflight: matches!(
-            command,
-            OperatorCommand::Enroll(_) | OperatorCommand::Enable { .. }
-        ),
-        resume,
-        ..Intent::default()
-    }
-}
-
-/// The usual advice names commands and options that wouldn't work with an older CLI.
-fn refusal_for_older_cli(effect: &Effect, objection: Objection) -> String {
-    format!(
-        "refused: {}.\n\
-         This `quorate` command is older than the running node. Run it again with the node's \
-         version, {}.",
-        objections::diagnosis(effect.key, objection),
-        env!("CARGO_PKG_VERSION")
-    )
 }
 
 async fn check_settings(admin: &Admin, command: &OperatorCommand) -> Result<(), String> {

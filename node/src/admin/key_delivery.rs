@@ -67,11 +67,7 @@ impl Admin {
                     Ok(Err(reason)) => failures.push(format!(
                         "{name} is a voting member but cannot sign with {key}: {reason}"
                     )),
-                    Err(error) => {
-                        unreachable = Some(format!(
-                            "{name} is unreachable or runs an older version: {error}"
-                        ))
-                    }
+                    Err(error) => unreachable = Some(format!("{name} is unreachable: {error}")),
                 }
             }
         }

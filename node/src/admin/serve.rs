@@ -216,7 +216,7 @@ async fn propose(
 ) -> Result<Json<Committed>, ApiError> {
     let replica = admin.cluster.replica().ok_or_else(ApiError::no_cluster)?;
     let context = command_context(&headers)?;
-    checks::check(&admin, &command, context.as_ref()).await?;
+    checks::check(&admin, &command, &context).await?;
 
     let before = command
         .key()
@@ -241,8 +241,7 @@ async fn propose(
             if let Some(before) =
                 before.filter(|key| key.generation.saturating_add(1) == generation)
             {
-                let is_from_keys_file =
-                    context.is_some_and(|context| context.intent.is_from_keys_file);
+                let is_from_keys_file = context.intent.is_from_keys_file;
                 admin
                     .records
                     .note_command(&before, &command, is_from_keys_file)
@@ -264,9 +263,10 @@ async fn propose(
     }
 }
 
-fn command_context(headers: &HeaderMap) -> Result<Option<CommandContext>, ApiError> {
+/// The default context claims no preflight check and lifts no stop.
+fn command_context(headers: &HeaderMap) -> Result<CommandContext, ApiError> {
     let Some(header) = headers.get(CommandContext::HEADER) else {
-        return Ok(None);
+        return Ok(CommandContext::default());
     };
     serde_json::from_slice(header.as_bytes()).map_err(|error| {
         ApiError::new(

@@ -37,8 +37,7 @@ pub struct BootstrapResponse {
 
 /// `POST /commands`: what the CLI knows about a command, which the node needs to review it.
 ///
-/// This travels in a header, because a node keeps running its old version after the package is
-/// upgraded, and versions up to 0.8.0 accept nothing but the command in the body.
+/// This travels in a header, and the body is the command itself.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct CommandContext {
     pub intent: Intent,

@@ -1,5 +1,6 @@
 //! R39: a recovery keeps a disabled key, with its stop, its policy and its watermarks.
 
+use node::admin::CommandContext;
 use node::admin::{KeyPolicyReport, KeyReports};
 use rules::command::{Enrollment, OperatorCommand};
 use tezos::ChainId;
@@ -103,8 +104,16 @@ fn an_interrupted_recovery_leaves_a_stopped_key_and_can_be_finished_r39() {
         imports: Vec::new(),
     }));
     site.write(2, "step", &serde_json::to_string(&first_step).unwrap());
+    let mut context = CommandContext::default();
+    context.intent.has_passed_preflight = true;
+    let context = serde_json::to_string(&context).unwrap();
+    site.write(
+        2,
+        "context",
+        &format!("{}: {context}", CommandContext::HEADER),
+    );
     let commit = "curl --noproxy '*' -fsS --unix-socket data/admin.sock --json @step \
-                  http://localhost/commands";
+                  --header @context http://localhost/commands";
     site.sh(2, commit).unwrap();
 
     assert!(!site.signs(2, 8_012_372));

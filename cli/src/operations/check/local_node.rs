@@ -90,9 +90,8 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
 async fn check_files(report: &mut Report, machine: &Machine) {
     let is_intact = async { machine.admin_client()?.check_files().await };
     match is_intact.await {
-        Ok(Some(true)) => report.record("the node's files are intact", None),
-        Ok(Some(false)) => {}
-        Ok(None) => report.note("Not checked: the node's files, because it runs an older version."),
+        Ok(true) => report.record("the node's files are intact", None),
+        Ok(false) => {}
         Err(_) => {
             let diagnosis = "The node did not finish checking its files";
             let finding = Finding::new(LocalCode::NotInspected, Severity::Later, diagnosis);

@@ -2,7 +2,7 @@
 //!
 //! A node reports that it can sign only after its secret key has produced a valid signature.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use node::exit::ExitError;
@@ -99,12 +99,7 @@ pub(crate) async fn availability(
     // A node that has just started may not have connected to its peers yet.
     let status = wait_for_settled_status(node).await?;
     let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares());
-    let mut shares = match shares {
-        Ok(shares) => responding_nodes(shares),
-        // The node hasn't restarted since an upgrade, and may predate threshold keys.
-        Err(_) if status.version != env!("CARGO_PKG_VERSION") => BTreeMap::new(),
-        Err(error) => return Err(error),
-    };
+    let mut shares = responding_nodes(shares?);
 
     let mut keys = keys.to_vec();
     let keys_with_old_shares: BTreeSet<_> = shares

@@ -64,7 +64,7 @@ pub(super) async fn restore(
     commands.extend(remaining);
 
     clearance.commit(node, commands).await?;
-    // The names only improve messages, and a node up to version 0.8.0 doesn't accept them.
+    // The names only improve messages, so they must not hold up a recovery.
     node.name_old_nodes(&old.names).await.ok();
     Ok(keys
         .iter()
