@@ -32,8 +32,6 @@ pub(crate) enum Signatures {
     ForEitherBaker {
         age_s: u64,
     },
-    /// It is signing, but its nodes are too old to report for whom.
-    ForSomeHost,
     /// It is signing, but no node remembers doing so for this host. Nodes forget that when they
     /// restart.
     Elsewhere,
@@ -66,8 +64,6 @@ pub(crate) enum Verdict {
     },
     /// The baker's container can't reach the load balancer.
     CutOff,
-    /// The nodes are too old to provide the evidence.
-    Unverifiable,
     /// No baker was found here, and the cluster appears to be signing for another host.
     BakesElsewhere,
     /// No baker was found here, and the cluster hasn't recently signed for this host.
@@ -140,7 +136,6 @@ fn judge_key(baker: BakerState, signatures: Signatures) -> Verdict {
         {
             Verdict::Unattributed { age_s }
         }
-        (Signatures::ForSomeHost, _) => Verdict::Unverifiable,
         (Signatures::Elsewhere, BakerState::NotFound) => Verdict::BakesElsewhere,
         (_, BakerState::NotFound) => Verdict::WaitingForBaker,
         (Signatures::Lapsed, BakerState::Running { age_s, .. }) if age_s > AGE_S_MAX => {
@@ -202,11 +197,6 @@ mod tests {
             ),
             (
                 running(60, false, false),
-                Signatures::ForSomeHost,
-                Verdict::Unverifiable,
-            ),
-            (
-                running(60, false, false),
                 Signatures::Lapsed,
                 Verdict::WaitingForRequest,
             ),
@@ -227,7 +217,7 @@ mod tests {
             ),
             (
                 running(60, true, false),
-                Signatures::ForSomeHost,
+                Signatures::Elsewhere,
                 Verdict::NeedsRestart,
             ),
             (

@@ -35,11 +35,11 @@ pub(crate) struct Health {
 
 pub(crate) enum View {
     Overview(Box<Overview>),
-    Legacy(LegacyView),
+    Basic(BasicView),
 }
 
-/// The little that version 0.7.0 reveals outside its status page.
-pub(crate) struct LegacyView {
+/// The little that we can learn from a node whose overview we can't decode.
+pub(crate) struct BasicView {
     pub(crate) roster: Roster,
     /// Whether `GET /baking` fails. We don't show its reason, which contains commands.
     pub(crate) is_alerting: bool,
@@ -73,10 +73,10 @@ impl Health {
         // then overviews, which reveal more. Among equals, prefer bad news, because a single node
         // may be the only one to see a slashing risk. The name keeps the choice stable.
         responses.into_iter().min_by_key(|health| {
-            let is_legacy = matches!(health.view, View::Legacy(_));
+            let is_basic = matches!(health.view, View::Basic(_));
             (
                 health.is_partial(),
-                is_legacy,
+                is_basic,
                 Reverse(health.outlook()),
                 Reverse(health.is_stake_at_risk()),
                 health.source.name.clone(),
@@ -95,10 +95,10 @@ impl Health {
         let response = get(&format!("http://{ops}/overview"), None).await.ok()?;
         let view = match parse_untrusted_json::<Overview>(response.body.as_bytes()) {
             Ok(overview) => View::Overview(Box::new(overview.for_baker_host(node.page_url()))),
-            // This also covers a future version whose overview we can't decode.
+            // The node may run a later version than this host.
             Err(_) => {
                 let baking = get(&format!("http://{ops}/baking"), None).await.ok()?;
-                View::Legacy(LegacyView {
+                View::Basic(BasicView {
                     roster,
                     is_alerting: baking.status != 200,
                 })
@@ -113,26 +113,26 @@ impl Health {
     fn outlook(&self) -> Outlook {
         match &self.view {
             View::Overview(overview) => overview.headline.outlook,
-            View::Legacy(legacy) => legacy.headline().outlook,
+            View::Basic(basic) => basic.headline().outlook,
         }
     }
 
     fn is_stake_at_risk(&self) -> bool {
         match &self.view {
             View::Overview(overview) => overview.is_stake_at_risk(),
-            View::Legacy(_) => false,
+            View::Basic(_) => false,
         }
     }
 
     fn is_partial(&self) -> bool {
         match &self.view {
             View::Overview(overview) => overview.is_partial,
-            View::Legacy(legacy) => !nodes::has_quorum(&legacy.roster),
+            View::Basic(basic) => !nodes::has_quorum(&basic.roster),
         }
     }
 }
 
-impl LegacyView {
+impl BasicView {
     /// The outlook is never good, because we can't see missed attestations or lesser problems.
     pub(crate) fn headline(&self) -> Headline {
         let (outlook, title) = if !nodes::has_quorum(&self.roster) {

@@ -104,7 +104,7 @@ struct Credibility {
     /// This ranks first, because a replaced node can't reach a quorum.
     has_quorum: bool,
     /// [`is_other_cluster`] doesn't settle this, because it lets a roster through if either side
-    /// has no ID (version 0.7.0).
+    /// has no ID.
     has_recorded_id: bool,
     agreeing_rosters: usize,
     responding_nodes: usize,
@@ -183,30 +183,17 @@ fn count_responding(roster: &Roster) -> usize {
     roster.nodes.iter().filter(|node| node.answers).count()
 }
 
-/// The nodes' reports to this host.
-#[derive(Default)]
-pub(crate) struct HostReports {
-    pub(crate) reports: Vec<HostReport>,
-    /// Whether a node runs version 0.7.0, which has no such report.
-    pub(crate) has_old_nodes: bool,
-}
-
-pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
+/// Returns the reports to this host, of those nodes that respond.
+pub(crate) async fn host_reports(nodes: &[Node]) -> Vec<HostReport> {
     let ask =
         async |node: &Node| get(&format!("http://{}/baker-host", node.ops_address()), None).await;
 
-    let responses: Vec<_> = join_all(nodes.iter().map(ask))
+    join_all(nodes.iter().map(ask))
         .await
         .into_iter()
         .flatten()
-        .collect();
-    HostReports {
-        reports: responses
-            .iter()
-            .filter_map(|response| parse_untrusted_json(response.body.as_bytes()).ok())
-            .collect(),
-        has_old_nodes: responses.iter().any(|response| response.status == 404),
-    }
+        .filter_map(|response| parse_untrusted_json(response.body.as_bytes()).ok())
+        .collect()
 }
 
 /// Requests a freshly signed node list from every trusted node.
@@ -310,9 +297,6 @@ async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
     let Ok(response) = get(&url, None).await else {
         return Response::Unreachable;
     };
-    if response.status == 404 {
-        return Response::Unsupported;
-    }
 
     let signed = serde_json::from_str::<SignedMembership>(&response.body).ok();
     let Some((signer, membership)) = signed.and_then(|signed| signed.verify(nonce)) else {

@@ -29,8 +29,6 @@ pub(crate) struct Responses {
 pub(super) enum Response {
     /// A list whose signature has been verified.
     Signed(Fingerprint, NodeList),
-    /// The node runs version 0.7.0, which can't sign its list.
-    Unsupported,
     Invalid,
     Unreachable,
 }
@@ -47,13 +45,9 @@ struct Vote<'a> {
     list: &'a NodeList,
 }
 
-/// Why the current list stays.
+/// Why the current list stays. Contains the reason why each missing signature is missing.
 #[derive(Debug, Eq, PartialEq)]
-pub(crate) enum Refusal {
-    OldVersion,
-    /// Contains the reason why each missing signature is missing.
-    NoMajority(Vec<String>),
-}
+pub(crate) struct NoMajority(pub(crate) Vec<String>);
 
 /// Returns the list that a majority of the trusted nodes have signed.
 ///
@@ -63,7 +57,7 @@ pub(crate) enum Refusal {
 pub(crate) fn decide(
     record: &ConnectionRecord,
     responses: &Responses,
-) -> Result<NodeList, Refusal> {
+) -> Result<NodeList, NoMajority> {
     let mut voters_by_list: BTreeMap<NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
     let mut reasons = Vec::new();
     for node in &record.nodes {
@@ -82,19 +76,10 @@ pub(crate) fn decide(
         }
     }
 
-    let has_old_nodes = record.nodes.iter().any(|node| {
-        matches!(
-            responses.by_address.get(&node.ops_address()),
-            Some(Response::Unsupported)
-        )
-    });
-    if has_old_nodes {
-        return Err(Refusal::OldVersion);
-    }
     if voters_by_list.len() > 1 {
         reasons.push("the nodes report different lists".to_owned());
     }
-    Err(Refusal::NoMajority(reasons))
+    Err(NoMajority(reasons))
 }
 
 impl Responses {
@@ -181,7 +166,7 @@ impl Responses {
     fn why_no_vote(&self, node: &Node) -> &'static str {
         match self.by_address.get(&node.ops_address()) {
             Some(Response::Signed(..)) => "has a different identity key",
-            Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
+            Some(Response::Invalid) => "sent no valid signature",
             Some(Response::Unreachable) | None => "is unreachable",
         }
     }
@@ -198,25 +183,18 @@ impl Response {
                 voter: *voter,
                 list,
             }),
-            Self::Unsupported | Self::Invalid | Self::Unreachable => None,
+            Self::Invalid | Self::Unreachable => None,
         }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for NoMajority {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::OldVersion => {
-                out.write_str("nodes that run version 0.7.0 can't sign their node list")
-            }
-            Self::NoMajority(reasons) => {
-                write!(
-                    out,
-                    "no node list is signed by a majority of the trusted nodes ({})",
-                    join_with_and(reasons)
-                )
-            }
-        }
+        write!(
+            out,
+            "no node list is signed by a majority of the trusted nodes ({})",
+            join_with_and(&self.0)
+        )
     }
 }
 
@@ -276,7 +254,7 @@ mod tests {
             assert!(
                 matches!(
                     decide(&record(), &signed(signers, &new)),
-                    Err(Refusal::NoMajority(_))
+                    Err(NoMajority(_))
                 ),
                 "{signers:?}"
             );
@@ -361,8 +339,8 @@ mod tests {
         let mut responses = signed(&[(1, 1)], &current);
         responses
             .by_address
-            .extend([2, 3].map(|id| (node_at(id, id).ops_address(), Response::Unsupported)));
-        assert_eq!(decide(&adopted, &responses), Err(Refusal::OldVersion));
+            .extend([2, 3].map(|id| (node_at(id, id).ops_address(), Response::Invalid)));
+        decide(&adopted, &responses).unwrap_err();
 
         responses
             .by_address

@@ -126,14 +126,14 @@ impl StatusArgs {
                 }
                 overview.render(screen, self.verbose);
             }
-            View::Legacy(legacy) => {
-                let mut headline = legacy.headline();
+            View::Basic(basic) => {
+                let mut headline = basic.headline();
                 for problem in &cluster.problems {
                     headline.include(problem);
                 }
                 screen.headline(&headline, cluster.problems.first());
                 screen.problems(&cluster.problems);
-                render_roster(screen, &legacy.roster);
+                render_roster(screen, &basic.roster);
                 screen.blank_line();
                 screen.text(&Text::plain("Status page: ").then(Style::Command, source.page_url()));
             }

@@ -8,14 +8,13 @@
 //! A `RosterKey` is a node's description of an enabled key: `attested` lists its recent levels,
 //! newest first, and `attested_s` is the age of its last attestation, whoever requested it.
 
-use node::facts::RosterKey;
+use node::facts::{HostReport, RosterKey};
 use rules::state::KeyRole;
 use status::BLOCK_TIME_S;
 
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::evidence::{AGE_S_MAX, Signatures};
 use crate::baker_host::instances::BakerInstance;
-use crate::baker_host::nodes::HostReports;
 
 /// Narrows the result of `for_wallet` to one running baker, by downgrading a signature that could
 /// have been for another baker on this host.
@@ -23,7 +22,7 @@ pub(super) fn for_instance<'a>(
     instance: &BakerInstance<'a>,
     all_instances: &[BakerInstance<'a>],
     key: &RosterKey,
-    nodes: &HostReports,
+    nodes: &[HostReport],
 ) -> Option<Signatures> {
     let signatures = for_wallet(Some(instance.client), key, nodes)?;
     let Signatures::ForThisHost { age_s } = signatures else {
@@ -62,7 +61,7 @@ fn may_sign_without_cluster(instance: &BakerInstance<'_>, key: &RosterKey, age_s
 pub(super) fn for_wallet(
     client: Option<&WalletClient<'_>>,
     key: &RosterKey,
-    nodes: &HostReports,
+    nodes: &[HostReport],
 ) -> Option<Signatures> {
     if let Some(age_s) = wallet_signature_age_s(client, key, nodes)
         && age_s <= AGE_S_MAX
@@ -78,8 +77,6 @@ pub(super) fn for_wallet(
         None => Signatures::NothingDue,
         Some(_) if key.has_no_rights => Signatures::NothingDue,
         Some(age_s) if age_s > AGE_S_MAX => Signatures::Lapsed,
-        // A node that runs version 0.7.0 doesn't report hosts, so it may have signed for this one.
-        Some(_) if nodes.has_old_nodes => Signatures::ForSomeHost,
         Some(_) => Signatures::Elsewhere,
     })
 }
@@ -117,9 +114,8 @@ pub(super) fn should_attest(client: Option<&WalletClient<'_>>, key: &RosterKey) 
 }
 
 /// Returns how many seconds ago any node last signed with a key for this host's IP address.
-pub(super) fn host_signature_age_s(key: &RosterKey, nodes: &HostReports) -> Option<u64> {
+pub(super) fn host_signature_age_s(key: &RosterKey, nodes: &[HostReport]) -> Option<u64> {
     nodes
-        .reports
         .iter()
         .filter_map(|report| report.signed_s.get(&key.key))
         .min()
@@ -133,7 +129,7 @@ pub(super) fn host_signature_age_s(key: &RosterKey, nodes: &HostReports) -> Opti
 fn wallet_signature_age_s(
     client: Option<&WalletClient<'_>>,
     key: &RosterKey,
-    nodes: &HostReports,
+    nodes: &[HostReport],
 ) -> Option<u64> {
     let host_age_s = host_signature_age_s(key, nodes);
     let Some(client) = client else {
@@ -191,7 +187,7 @@ mod tests {
             });
             let key = serde_json::from_value(key).unwrap();
 
-            let signatures = for_wallet(None, &key, &HostReports::default()).unwrap();
+            let signatures = for_wallet(None, &key, &[]).unwrap();
             assert_eq!(matches!(signatures, Signatures::Lapsed), !has_no_rights);
         }
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use futures_util::future::{join, join_all};
 use node::exit::{Exit, ExitError};
+use node::facts::HostReport;
 use node::facts::RosterKey;
 use reqwest::Url;
 use status::Severity;
@@ -31,7 +32,7 @@ use crate::baker_host::frontend::{DEFAULT_ADDRESS, Frontend};
 use crate::baker_host::instances::BakerInstance;
 use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::{find_needed_keys, find_needed_keys_at};
-use crate::baker_host::nodes::{self, HostReports};
+use crate::baker_host::nodes;
 use crate::local::machine::Machine;
 use crate::local::old_signer::DetectedSigner;
 use crate::local::wallets::real_path;
@@ -248,10 +249,9 @@ pub(crate) async fn check(
 }
 
 /// Points out the keys whose policy still lets them register consensus keys.
-fn check_permissions(report: &mut Report, keys: &[&RosterKey], nodes: &HostReports) {
+fn check_permissions(report: &mut Report, keys: &[&RosterKey], nodes: &[HostReport]) {
     for key in keys {
         let can_register_keys = nodes
-            .reports
             .iter()
             .any(|node| node.can_register_keys.contains(&key.key));
         if can_register_keys {

@@ -16,6 +16,7 @@
 
 use std::time::Duration;
 
+use node::facts::HostReport;
 use node::facts::{Roster, RosterKey};
 use status::Severity;
 use status::phrasing::duration;
@@ -28,7 +29,7 @@ use crate::baker_host::connection::Connection;
 use crate::baker_host::evidence::{AGE_S_MAX, BakerState, Verdict, judge};
 use crate::baker_host::frontend::Frontend;
 use crate::baker_host::instances::BakerInstance;
-use crate::baker_host::nodes::{self, HostReports};
+use crate::baker_host::nodes;
 use crate::local::octez::Program;
 use crate::local::wallets::{Alias, Wallet};
 
@@ -40,7 +41,7 @@ const STARTUP: Duration = Duration::from_secs(60);
 pub(super) struct Evidence<'a> {
     pub(super) frontend: &'a Frontend,
     /// Each node's report of how long ago each key signed for this host's IP address.
-    pub(super) nodes: &'a HostReports,
+    pub(super) nodes: &'a [HostReport],
     pub(super) instances: &'a [BakerInstance<'a>],
 }
 
@@ -239,14 +240,6 @@ fn explain(verdict: Verdict, baker: &str, idle_severity: Severity) -> Option<Fin
             "A baker reads its keys only at startup, so it may still be signing without Quorate. \
              Restart it. If its start script imports the keys from Quorate, wait until each key \
              has attested instead.",
-        ),
-        Verdict::Unverifiable => Finding::new(
-            LocalCode::BakerUnconfirmed,
-            Severity::Nothing,
-            format!("The cluster can't confirm that it signs for {baker}"),
-        )
-        .with_fix(
-            "Nodes that run version 0.7.0 don't report which host they sign for. Upgrade them.",
         ),
         Verdict::WaitingForActivation => Finding::new(
             LocalCode::AwaitingActivation,

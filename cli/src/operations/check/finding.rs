@@ -61,7 +61,6 @@ pub(crate) enum LocalCode {
     ClusterUnreachable,
     ConnectionUnreadable,
     FollowerStopped,
-    FollowerUnsupported,
     NoReadyNode,
     NodeListUnconfirmed,
     NodeNotReady,

@@ -19,7 +19,7 @@ use super::report::Report;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::record::Node;
 use crate::baker_host::services::{self, FOLLOWER_UNIT};
-use crate::baker_host::trust::{self, Refusal};
+use crate::baker_host::trust::{self, NoMajority};
 use crate::baker_host::{addresses, nodes, reload};
 use crate::local::machine::Machine;
 use crate::local::shell_command::Inspection;
@@ -183,23 +183,14 @@ fn outdated(unknown: &[NodeName]) -> Option<Finding> {
     )
 }
 
-fn stalled(report: &Report, refusal: &Refusal) -> Finding {
+fn stalled(report: &Report, refusal: &NoMajority) -> Finding {
     let diagnosis = format!("The load balancer can't follow the cluster: {refusal}");
-    match refusal {
-        Refusal::OldVersion => {
-            Finding::new(LocalCode::FollowerUnsupported, Severity::Nothing, diagnosis).with_fix(
-                "Until you upgrade them, run `quorate connect ADDRESS` whenever the nodes change.",
-            )
-        }
-        Refusal::NoMajority(_) => {
-            let severity = report.unless_connecting(Severity::Soon);
-            Finding::new(LocalCode::NodeListUnconfirmed, severity, diagnosis).with_fix(
-                "It keeps its current nodes. If they are down, start them. Only if you have \
-                 recovered the cluster, or replaced or moved most of its nodes at once, run \
-                 `quorate connect ADDRESS` with the address of a current node.",
-            )
-        }
-    }
+    let severity = report.unless_connecting(Severity::Soon);
+    Finding::new(LocalCode::NodeListUnconfirmed, severity, diagnosis).with_fix(
+        "It keeps its current nodes. If they are down, start them. Only if you have recovered the \
+         cluster, or replaced or moved most of its nodes at once, run `quorate connect ADDRESS` \
+         with the address of a current node.",
+    )
 }
 
 fn disabled_haproxy(connection: &Connection) -> Inspection<Option<Finding>> {
@@ -227,7 +218,7 @@ fn stopped_follower_unit(report: &Report) -> Inspection<Option<Finding>> {
         ))));
     }
 
-    // The operator hasn't run `connect` since version 0.7.0.
+    // An adopted configuration has no such unit until the operator runs `connect`.
     if !unit.exists()? {
         return Ok(Some(not_following(Severity::Nothing).with_command(
             format!("To install {FOLLOWER_UNIT}, run"),
@@ -277,7 +268,7 @@ mod tests {
 
     #[test]
     fn without_a_majority_the_advice_is_to_start_the_nodes() {
-        let refusal = Refusal::NoMajority(vec!["n2 is unreachable".to_owned()]);
+        let refusal = NoMajority(vec!["n2 is unreachable".to_owned()]);
         let problem = stalled(&Report::default(), &refusal).problem;
 
         assert!(problem.fix.contains("start them"), "{}", problem.fix);

@@ -35,9 +35,9 @@ pub(super) async fn check(report: &mut Report, record: &ConnectionRecord, strict
             }
         }
         // The node is too old to serve its problem list.
-        View::Legacy(legacy) => {
-            report.set_headline(legacy.headline());
-            if legacy.is_alerting && !report.is_connecting {
+        View::Basic(basic) => {
+            report.set_headline(basic.headline());
+            if basic.is_alerting && !report.is_connecting {
                 let diagnosis = format!("{} reports an urgent problem", health.source.name);
                 let mut finding = Finding::new(LocalCode::ClusterAlert, Severity::Now, diagnosis)
                     .with_command("On a node, run", "quorate check");
