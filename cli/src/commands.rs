@@ -83,7 +83,6 @@ enum Command {
     /// and service. On a baker host, it tests the load balancer, wallets and baker. On both, it
     /// searches for other signers that have your keys. It signs nothing, and exits with 1 if
     /// something needs fixing.
-    #[command(alias = "doctor")]
     Check(check::CheckArgs),
     Recover(Box<recover::RecoverArgs>),
     Erase(erase::EraseArgs),
@@ -105,13 +104,10 @@ enum Command {
     /// Manage keys, keystores and signing policies
     #[command(subcommand)]
     Key(Box<key::Command>),
-    #[command(subcommand, alias = "marks")]
+    #[command(subcommand)]
     Watermarks(watermarks::Command),
     #[command(subcommand)]
     Config(config::Command),
-    /// Legacy name for `quorate key apply`
-    #[command(hide = true)]
-    Apply(key::apply::ApplyArgs),
     /// Generate the man pages and shell completions in a directory
     #[command(hide = true)]
     PackageFiles {
@@ -169,7 +165,6 @@ pub fn main() -> ExitCode {
         Command::Erase(args) => args.run(config_file),
         Command::Check(args) => args.run(config_file),
         Command::Init(args) => args.run(config_file),
-        Command::Apply(args) => args.run(config_file),
         Command::Cluster(command) => command.run(config_file),
         Command::Key(command) => command.run(config_file),
         Command::Watermarks(command) => command.run(config_file),

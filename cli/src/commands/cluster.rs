@@ -23,7 +23,6 @@ pub(super) enum Command {
     /// Create a cluster from initialized nodes
     ///
     /// Run the same command on every node. It is safe to repeat.
-    #[command(alias = "form")]
     Bootstrap {
         /// Member string of each node, as printed by `quorate init`
         #[arg(required = true, value_name = "ADDRESS#FINGERPRINT")]

@@ -26,7 +26,7 @@ use node::run::harden;
 use tezos::PublicKeyHash;
 
 use super::shared::args::Json;
-use super::shared::key_change::{KeyArgs, RaiseArgs};
+use super::shared::key_change::KeyArgs;
 use super::shared::onboarding::AddArgs;
 use crate::Result;
 use crate::local::with_node;
@@ -94,7 +94,6 @@ pub(super) enum Command {
     /// Asks each node about every enabled key, and exits with 1 if something needs fixing. Once all
     /// nodes have the newest shares of a threshold key, this also deletes the shares of earlier
     /// splits.
-    #[command(alias = "compare")]
     Check(Json),
     /// List keys with their policies and high watermarks
     ///
@@ -107,7 +106,6 @@ pub(super) enum Command {
     ///
     /// Sets the key's policy and the first level to sign. Stop any other signer that uses the key
     /// first, or you risk double signing. For a guided alternative, use `quorate key add`.
-    #[command(alias = "enrol")]
     #[command(after_help = examples::ENROLL)]
     Enroll(enroll::EnrollArgs),
     /// Change what a key is allowed to sign, and for whom
@@ -138,9 +136,6 @@ pub(super) enum Command {
     ///
     /// Shows the changes and asks for confirmation. Keys that aren't in the file stay unchanged.
     Apply(apply::ApplyArgs),
-    /// Former name of `quorate watermarks raise`
-    #[command(hide = true)]
-    Raise(RaiseArgs),
     /// Print the proof of possession of a tz4 key
     ProvePossession {
         /// Public key hash (tz4...)
@@ -172,7 +167,6 @@ impl Command {
             Self::Disable(args) => change::disable(config_file, &args),
             Self::Enable(args) => args.run(config_file),
             Self::Apply(args) => args.run(config_file),
-            Self::Raise(args) => args.run(config_file),
             Self::List(args) => list::run(config_file, args.json),
             Self::ProvePossession { key } => prove_possession(config_file, key),
         }

@@ -125,20 +125,15 @@ fn no_argument_is_a_secret_r32() {
     assert_eq!(named, harmless, "only paths and flags can refer to secrets");
 }
 
-/// Lists every command and option, including aliases, in the form `quorate key enroll --ballot`.
+/// Lists every command and option, in the form `quorate key enroll --ballot`.
 fn collect_interface(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
     found.insert(path.to_owned());
     for argument in command.get_arguments() {
-        let aliases = argument.get_all_aliases().unwrap_or_default();
-        let names = argument.get_long().into_iter().chain(aliases);
-        found.extend(names.map(|name| format!("{path} --{name}")));
+        found.extend(argument.get_long().map(|name| format!("{path} --{name}")));
     }
 
     for command in command.get_subcommands() {
-        let names = std::iter::once(command.get_name()).chain(command.get_all_aliases());
-        for name in names {
-            collect_interface(command, &format!("{path} {name}"), found);
-        }
+        collect_interface(command, &format!("{path} {}", command.get_name()), found);
     }
 }
 

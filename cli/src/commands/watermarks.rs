@@ -61,7 +61,7 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "DIR", value_parser = path::parser())]
     data_dir: Option<PathBuf>,
     /// Also export keys that are still enabled. Never start another signer with these files
-    #[arg(long, alias = "even-enabled")]
+    #[arg(long)]
     include_enabled: bool,
 }
 

@@ -30,7 +30,6 @@ pub(in crate::commands) enum Command {
     /// Step 3, on the receiving node: store the key in its HSM
     Receive(ReceiveArgs),
     /// Step 4, once all nodes have the key: prevent further copies
-    #[command(alias = "close")]
     Lock(LockArgs),
 }
 

@@ -50,7 +50,6 @@ pub(in crate::commands) struct EnrollArgs {
     /// these watermarks.
     #[arg(
         long = "watermarks",
-        alias = "import",
         value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]"
     )]
     watermarks: Vec<WatermarkSource>,

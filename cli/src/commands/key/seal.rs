@@ -14,7 +14,7 @@ pub(in crate::commands) struct SealArgs {
     shares: ShareArgs,
     /// Position of the `[[keystore]]` in node.toml, starting at 1. Default: the first sealed
     /// keystore
-    #[arg(long, alias = "source", value_name = "N")]
+    #[arg(long, value_name = "N")]
     keystore: Option<usize>,
     /// Print JSON
     #[arg(long)]

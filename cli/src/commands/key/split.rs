@@ -44,7 +44,7 @@ pub(in crate::commands) struct SplitArgs {
     companion: bool,
     /// Key to split: the full key file of an earlier split, or Octez's `secret_keys`. Default: a
     /// new key
-    #[arg(long, alias = "file", value_name = "FILE", value_parser = path::parser())]
+    #[arg(long, value_name = "FILE", value_parser = path::parser())]
     key: Option<PathBuf>,
     /// Octez alias of the key, if `secret_keys` contains several
     #[arg(long, value_name = "NAME", requires = "key")]

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use rules::change::{Intent, Resume};
 use rules::command::Edit;
 use rules::state::{Chains, KeyRole, SignatureMode};
@@ -102,7 +102,6 @@ pub(in crate::commands) struct PolicyArgs {
     /// Set the allowed ballots: yay, nay, pass, or `none`
     #[arg(
         long = "ballot",
-        alias = "vote",
         value_delimiter = ',',
         value_name = "BALLOT",
         value_parser = list_item::<Ballot>
@@ -112,7 +111,6 @@ pub(in crate::commands) struct PolicyArgs {
     /// request authentication off
     #[arg(
         long = "authorized-key",
-        alias = "authorized",
         value_name = "PUBLIC_KEY",
         value_parser = list_item::<PublicKey>
     )]
@@ -125,7 +123,7 @@ pub(in crate::commands) struct PolicyArgs {
     /// `recorded` always does. `deterministic` never does, which is faster, but requires a key file
     /// or sealed file on every node. `auto` skips the commit whenever the keystores allow it. A new
     /// key defaults to `auto`, or to `deterministic` if it is a threshold key.
-    #[arg(long, alias = "release", value_name = "MODE", value_parser = signature_mode_parser())]
+    #[arg(long, value_name = "MODE", value_parser = signature_mode_parser())]
     signatures: Option<SignatureMode>,
 }
 
@@ -156,14 +154,9 @@ fn role_parser() -> impl TypedValueParser<Value = KeyRole> {
     PossibleValuesParser::new(["baker", "consensus", "companion"]).try_map(variant::<KeyRole>)
 }
 
-/// Accepts the names from early versions as aliases, which help and errors don't list.
 fn signature_mode_parser() -> impl TypedValueParser<Value = SignatureMode> {
-    PossibleValuesParser::new([
-        PossibleValue::new("auto"),
-        PossibleValue::new("recorded").aliases(["after-record", "after_record"]),
-        PossibleValue::new("deterministic").aliases(["after-commit", "after_commit"]),
-    ])
-    .try_map(variant::<SignatureMode>)
+    PossibleValuesParser::new(["auto", "recorded", "deterministic"])
+        .try_map(variant::<SignatureMode>)
 }
 
 /// Parses an enum variant from its serialized name.
@@ -188,27 +181,4 @@ fn list_option<T, C: FromIterator<T>>(values: Vec<Option<T>>) -> Option<C> {
         return None;
     }
     Some(values.into_iter().flatten().collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse_mode(text: &str) -> Result<SignatureMode, clap::Error> {
-        signature_mode_parser().parse_ref(&clap::Command::new("test"), None, text.as_ref())
-    }
-
-    #[test]
-    fn legacy_signature_modes_are_accepted_but_not_suggested() {
-        for name in ["recorded", "after-record", "after_record"] {
-            assert_eq!(parse_mode(name).unwrap(), SignatureMode::Recorded);
-        }
-        for name in ["deterministic", "after-commit", "after_commit"] {
-            assert_eq!(parse_mode(name).unwrap(), SignatureMode::Deterministic);
-        }
-
-        let error = parse_mode("recroded").unwrap_err().to_string();
-        assert!(error.contains("auto, recorded, deterministic"), "{error}");
-        assert!(!error.contains("after"), "{error}");
-    }
 }

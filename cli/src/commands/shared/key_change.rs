@@ -76,7 +76,6 @@ fn print_outstanding(outstanding: &OutstandingGrants, names: &NodeNames) {
     ));
 }
 
-// Shared by `watermarks raise` and its former name, `key raise`.
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct RaiseArgs {
     #[command(flatten)]

@@ -19,7 +19,7 @@ use crate::ui::output;
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct KeystoreArg {
     /// Position of the `[[keystore]]` in node.toml, starting at 1
-    #[arg(long, alias = "source", default_value_t = 1, value_name = "N")]
+    #[arg(long, default_value_t = 1, value_name = "N")]
     keystore: usize,
 }
 
