@@ -22,22 +22,6 @@ for file in LICENSE ./*.md docs/*.md docs/*/* deploy/* chaos/lossyfs/README.md; 
 done
 cd "$out"
 
-# Configuration files from earlier releases mention these pages, and survive an upgrade.
-moved() { # moved OLD_PAGE NEW_PAGE...
-	page=$1.md
-	shift
-	printf '# This page has moved\n\n' >"$page"
-	for name in "$@"; do echo "- [$(sed -n '1s/^# //p' "$name.md")]($name.md)" >>"$page"; done
-}
-moved by-hand manual-install kubernetes
-moved devices hardware-signers
-moved keys key-storage tpm
-moved operations maintenance upgrade replace-node
-moved reference api
-moved runbook troubleshooting
-moved shared-key threshold-signing
-moved watching alerts status prometheus chain-monitor
-
 for link in $(grep -ohE '\]\([^):#]+[)#]' -- *.md | tr -d '])(#' | sort -u); do
 	[ -e "$link" ] || { echo "the packaged manual links to $link, which is missing from the package" >&2; exit 1; }
 done

@@ -16,29 +16,23 @@ pub(super) const CURRENT: Templates = Templates {
 
 macro_rules! release {
     ($version:literal) => {
-        (
-            $version,
-            Templates {
-                config: include_str!(concat!("released/haproxy-", $version, ".cfg")),
-                unit: include_str!(concat!("released/haproxy-", $version, ".service")),
-            },
-        )
+        Templates {
+            config: include_str!(concat!("released/haproxy-", $version, ".cfg")),
+            unit: include_str!(concat!("released/haproxy-", $version, ".service")),
+        }
     };
 }
 
-/// Every version since `quorate connect` was introduced. These files must never change.
-const RELEASED: &[(&str, Templates)] = &[
+/// The templates of every release that changed them. These files must never change.
+const RELEASED: &[Templates] = &[
     release!("0.7.0"),
     release!("0.8.0"),
     release!("0.9.0"),
     release!("0.10.0"),
-    release!("0.11.0"),
-    release!("0.12.0"),
 ];
 
 pub(super) fn all() -> impl Iterator<Item = &'static Templates> {
-    let released = RELEASED.iter().map(|(_version, templates)| templates);
-    released.chain([&CURRENT])
+    RELEASED.iter().chain([&CURRENT])
 }
 
 /// Returns a generated file without its first line, which is a comment that differs by version.
@@ -54,12 +48,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_templates_of_the_latest_release_are_recorded() {
-        let (latest, _) = RELEASED.last().unwrap();
-        assert_eq!(
-            *latest,
-            env!("CARGO_PKG_VERSION"),
-            "copy deploy/haproxy.* to cli/src/baker_host/released, and add them to RELEASED"
+    fn the_current_templates_are_recorded() {
+        let latest = RELEASED.last().unwrap();
+        assert!(
+            (latest.config, latest.unit) == (CURRENT.config, CURRENT.unit),
+            "copy deploy/haproxy.* to cli/src/baker_host/released under the next version's number, \
+             and add them to RELEASED"
         );
     }
 }
