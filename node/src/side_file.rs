@@ -59,8 +59,8 @@ impl<'de, const NUMBER: u16> Deserialize<'de> for Format<NUMBER> {
     }
 }
 
-/// A JSON object with an additional field for its checksum. Versions up to 0.9.0 neither read nor
-/// write that field, so it's optional.
+/// A JSON object with an additional field for its checksum. That field is optional, because files
+/// that versions up to 0.9.0 wrote lack it.
 pub(crate) struct Checksummed<T>(pub(crate) T);
 
 impl<T: Serialize> Serialize for Checksummed<T> {

@@ -85,7 +85,7 @@ pub struct PeerRecord {
     vote: Option<Vote>,
     #[serde(with = "as_form")]
     committed: Option<LogId>,
-    /// The last known address. It is a string because versions up to 0.6.0 didn't validate it.
+    /// The last known address. It is a string because a stored one may be invalid.
     pub(crate) address: Option<String>,
 }
 

@@ -203,7 +203,7 @@ pub(crate) fn check_chain(key: &EnrolledKey, chain: ChainId) -> Result<Level, Re
 
 /// Returns the key that a request is for.
 ///
-/// A placeholder is refused here, because `apply` must treat it as enabled, as earlier versions do.
+/// A placeholder is refused here, because `apply` must treat it as enabled to replay a stored log.
 fn find_key<'a>(state: &'a State, hash: &PublicKeyHash) -> Result<&'a EnrolledKey, Refusal> {
     let key = state.keys.get(hash).ok_or(Refusal::UnknownKey)?;
     if key.is_placeholder() {

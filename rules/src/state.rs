@@ -254,7 +254,7 @@ impl Policy {
     /// Returns this policy without any permission.
     ///
     /// Its only authorized key is `key` itself. That tells it from a policy that is meant only for
-    /// proofs of possession, and makes earlier versions refuse those proofs to clients too.
+    /// proofs of possession.
     #[must_use]
     pub fn to_placeholder(&self, key: &PublicKey) -> Self {
         Self {

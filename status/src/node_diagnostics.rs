@@ -1,7 +1,7 @@
 //! Diagnostics that only one node can observe.
 //!
 //! Nodes exchange these as JSON in their status messages, so that all of them report the same
-//! problems. Older versions read them too, so the serialized names can't change.
+//! problems. Other versions read them too, so the serialized names can't change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,7 +22,7 @@ use crate::phrasing::duration;
 pub const WITHHELD_BLOCK_MARKER: &str =
     "this block is withheld because it follows a gap in the key's attestations";
 
-/// A node's diagnostics. Versions up to 0.6.0 send only the first two fields.
+/// A node's diagnostics.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct NodeDiagnostics {
@@ -36,8 +36,7 @@ pub struct NodeDiagnostics {
     pub host_names: BTreeMap<IpAddr, NodeName>,
     /// A fingerprint of each setting that must match on all nodes, or "" if it is unset.
     pub settings: BTreeMap<String, String>,
-    /// Like `settings`, but a difference doesn't fail `quorate check`. Versions up to 0.9.0 send
-    /// neither this field nor the next.
+    /// Like `settings`, but a difference doesn't fail `quorate check`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub advisory_settings: BTreeMap<String, String>,
     /// Whether the node has no keystore.
@@ -57,7 +56,6 @@ pub struct NodeDiagnostics {
     /// The duration of the last fsync.
     pub fsync_us: Option<u64>,
     /// Whether the disk is almost full, which its `DiskHealth` can't say while it is also slow.
-    /// Versions up to 0.9.0 don't send this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_low_on_space: bool,
     /// The median round-trip time to each peer.
@@ -86,8 +84,7 @@ pub struct NodeDiagnostics {
     /// The members whose [role is undecided](crate::NodeReport::role_undecided).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided_nodes: BTreeSet<Fingerprint>,
-    /// A sample of the keys that the node has paused as the leader. Versions up to 0.10.0 don't send
-    /// this.
+    /// A sample of the keys that the node has paused as the leader.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub suspected_signers: BTreeMap<PublicKeyHash, SuspectedSigner>,
 }
@@ -185,7 +182,6 @@ pub struct RejectionStats {
     pub in_a_row: u64,
     /// The levels of the most recent requests that could be decoded.
     pub levels: BTreeSet<Level>,
-    /// Versions up to 0.9.0 send neither this field nor the following ones.
     #[serde(default)]
     pub attribution: Attribution,
     /// What the request could have cost, if an authorized key tried to [spend](Cost::can_spend) and

@@ -85,8 +85,8 @@ impl Overview {
 
     /// Builds the overview for the admin socket, which adds the page's URL and Raft internals.
     ///
-    /// This also accepts a status that was decoded from an older node's JSON. The result then lacks
-    /// the details that JSON omits, such as the level histories.
+    /// This also accepts a status that was decoded from a node's JSON. The result then lacks the
+    /// details that JSON omits, such as the level histories.
     pub fn for_admin(status: &Status) -> Self {
         let internals = Internals {
             member: status.member.clone(),

@@ -31,8 +31,7 @@ struct Split {
 }
 
 impl Split {
-    /// Splits a key with the options that a script written for version 0.6.0 would use. The full
-    /// key is encrypted with the cluster's password.
+    /// Splits a key without `--whole-key`. The full key is encrypted with the cluster's password.
     async fn run(world: &World, out: &str, options: &[&str]) -> Self {
         let dir = world.dir().join(out);
         let password = world.dir().join("password");

@@ -1,7 +1,7 @@
 //! Reviews the commands that change keys, and commits them.
 //!
 //! The node reviews each command too. Doing it here first means that a plan is refused before any
-//! of it is committed, and that commands are reviewed even if the node runs an earlier version.
+//! of it is committed.
 
 use std::collections::BTreeSet;
 

@@ -19,7 +19,7 @@ pub(super) const FORMAT: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub(crate) struct ConnectionRecord {
     format: u32,
-    /// Unknown until the nodes run a version after 0.7.0.
+    /// Unknown in an adopted configuration, until the nodes have signed their list.
     pub(crate) cluster_id: Option<String>,
     /// The nodes that this host trusts.
     pub(crate) nodes: BTreeSet<Node>,
@@ -41,7 +41,7 @@ pub(crate) struct Node {
     pub(crate) name: NodeName,
     pub(crate) signer: Address,
     pub(crate) ops_port: u16,
-    /// Unknown until the nodes run a version after 0.7.0.
+    /// Unknown in an adopted configuration, until the nodes have signed their list.
     pub(crate) fingerprint: Option<Fingerprint>,
 }
 

@@ -154,7 +154,7 @@ fn start_daemon(slot: &ConnectionSlot) -> Result<()> {
                 ExitError::io(format!("cannot reload HAProxy (process {master}): {error}"))
             });
         }
-        // Version 0.7.0 started HAProxy without one.
+        // Without a master, a new process has to take over.
         haproxy.args(["-sf", &running.pid.to_string()]);
     }
 

@@ -16,8 +16,7 @@ use crate::local::machine::Machine;
 const NEW_FILE_MODE: u32 = 0o644;
 const PERMISSION_BITS: u32 = 0o777;
 
-/// Names the files and the unit of one connection. The first slot has the names that version 0.7.0
-/// used.
+/// Names the files and the unit of one connection. The first slot's names have no number.
 #[derive(Clone, Eq, PartialEq)]
 pub(crate) struct ConnectionSlot {
     dir: PathBuf,

@@ -65,7 +65,7 @@ pub(crate) fn check_config(file: &Path) -> Result<()> {
 }
 
 /// Rejects the example URL from the manual. Other placeholders only cause a warning, because
-/// version 0.6.0 accepted them and scripts may validate a template before filling it in.
+/// scripts may validate a template before filling it in.
 fn check_heartbeat_url(url: &HeartbeatUrl) -> Result<()> {
     let Err(problem) = url.check() else {
         return Ok(());

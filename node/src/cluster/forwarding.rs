@@ -48,6 +48,6 @@ pub(super) enum ForwardedAction {
     SignPartial(PartialSignRequest),
     /// Report key shares. Returns `NodeShares`.
     Shares { delete_old: bool },
-    /// Report why these keys were disabled. Returns `StopRecords`. Versions up to 0.8.0 reject it.
+    /// Report why these keys were disabled. Returns `StopRecords`.
     StopRecords(Vec<PublicKeyHash>),
 }

@@ -139,7 +139,7 @@ impl View {
     /// Collects the measurements of all responding voters.
     pub(super) fn latencies(&self, times: &Times) -> Latencies {
         let latency = |id| match self.peers.get(&id) {
-            // An older version reports nothing, so assume that its disk is like ours.
+            // Without a report, assume that the peer's disk is like ours.
             Some(peer) => peer.extensions.latency.clone().unwrap_or_else(|| Latency {
                 disk: self.last_fsync,
                 ..Latency::default()

@@ -45,7 +45,7 @@ type RequiredSettings = Vec<(&'static str, Option<String>)>;
 /// its setting is absent.
 #[derive(Debug, PartialEq)]
 pub struct Fingerprints {
-    /// The settings that versions up to 0.9.0 compare too. A difference fails `quorate check`.
+    /// The settings in which a difference fails `quorate check`.
     pub strict: BTreeMap<String, String>,
     /// The remaining settings.
     pub advisory: BTreeMap<String, String>,

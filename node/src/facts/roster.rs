@@ -22,7 +22,7 @@ const LEVELS_MAX: usize = 8;
 /// field can hold free text.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Roster {
-    /// The ID of the cluster, in hexadecimal. Version 0.7.0 doesn't report it.
+    /// The ID of the cluster, in hexadecimal, if the node is in one.
     pub cluster_id: Option<String>,
     /// The voters, starting with the node that sent this roster.
     pub nodes: Vec<RosterNode>,
@@ -33,7 +33,7 @@ pub struct Roster {
     /// The log format that a baker can rely on. Released clients require 3 before they connect a
     /// second baker, so formats up to 3 count as soon as the cluster can activate them on demand.
     pub log_format: u16,
-    /// The log format in use. Versions up to 0.7.0 don't report it.
+    /// The log format in use.
     pub active_log_format: Option<u16>,
     /// The enabled keys.
     pub keys: Vec<RosterKey>,
@@ -50,7 +50,7 @@ pub struct RosterNode {
     pub ops_port: u16,
     /// Whether the roster's sender can reach this node.
     pub answers: bool,
-    /// The fingerprint of its identity key. Version 0.7.0 doesn't report it.
+    /// The fingerprint of its identity key.
     pub fingerprint: Option<Fingerprint>,
 }
 
@@ -72,11 +72,10 @@ pub struct RosterKey {
     pub shared: bool,
     /// Whether it signs for `octez-client sign message`.
     pub signs_text: bool,
-    /// Whether its policy rules out attestations, as for a payout key. Version 0.7.0 doesn't report
-    /// it.
+    /// Whether its policy rules out attestations, as for a payout key.
     #[serde(default)]
     pub never_attests: bool,
-    /// Whether its delegate has no rights in this cycle. Versions up to 0.11.0 don't report it.
+    /// Whether its delegate has no rights in this cycle.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_rights: bool,
     /// Recently attested levels, newest first.
@@ -207,7 +206,7 @@ impl Observer {
     fn roster_node(&self, node: &NodeReport, name: &str, host: &str) -> Option<RosterNode> {
         let (signer, ops_port) = match &node.facts.diagnostics.ports {
             Some(reported) => reported.clone(),
-            // A node that is down or runs version 0.6.0 reports no ports, but probably uses ours.
+            // A node that is down reports no ports, but probably uses ours.
             None => {
                 let signer = format!("{host}:{}", self.config.signer.listen.port());
                 (signer.parse().ok()?, self.config.ops_listen.port())

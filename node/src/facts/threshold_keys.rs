@@ -21,7 +21,7 @@ impl Observer {
 
     /// Returns the keys that this node or any other member considers to be threshold keys.
     pub(super) fn threshold_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
-        // Version 0.6.0 reports its shares, but doesn't list threshold keys in its diagnostics.
+        // A peer's shares count too, because its diagnostics can be missing or malformed.
         let held = view
             .members
             .keys()

@@ -42,14 +42,12 @@ pub(crate) struct SharedRecords {
     /// Evidence that another signer is using the key.
     pub(crate) findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
-    /// Why each key was disabled. Versions up to 0.8.0 ignore this.
+    /// Why each key was disabled.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) stops: StopRecords,
-    /// The nodes that have shut down because the cluster's history contradicts their own. Versions
-    /// up to 0.9.0 ignore this.
+    /// The nodes that have shut down because the cluster's history contradicts their own.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) contradicting_nodes: BTreeSet<NodeId>,
-    /// Versions up to 0.9.0 ignore this.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) readiness: BTreeMap<PublicKeyHash, BakerReadiness>,
 }

@@ -59,26 +59,22 @@ pub(crate) struct Tally {
     /// The protocol that the chain is adopting, and its first level.
     #[serde(rename = "adoption")]
     pub(crate) upcoming_protocol: Option<(String, Level)>,
-    /// Versions up to 0.7.0 neither send nor keep this.
     #[serde(default)]
     pub(crate) recent_misses: RecentMisses,
     /// Whether octez-node's head has stopped advancing, so that an unchanged `missed` proves
-    /// nothing. Versions up to 0.7.0 neither send nor keep this.
+    /// nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stalled: bool,
-    /// The baker that `node.toml` names, if the chain doesn't list this key for it. Versions up to
-    /// 0.8.0 neither send nor keep this.
+    /// The baker that `node.toml` names, if the chain doesn't list this key for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unlisted_by: Option<PublicKeyHash>,
     /// The keys that the chain lists for that baker instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) listed_instead: Vec<DelegateKey>,
-    /// The first level of the cycle in which a pending key becomes active. Versions up to 0.8.0
-    /// neither send nor keep this.
+    /// The first level of the cycle in which a pending key becomes active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) activation_level: Option<Level>,
-    /// Missed attestations below this level are accounted for. Versions up to 0.9.0 neither send nor
-    /// keep this field or the following ones.
+    /// Missed attestations below this level are accounted for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) misses_counted_below: Option<Level>,
     /// Set while `missed` describes a baker that this key isn't signing for.
@@ -93,15 +89,13 @@ pub(crate) struct Tally {
     /// Why octez-node's list of the delegate's keys couldn't be understood.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delegate_keys_error: Option<String>,
-    /// The delegate's DAL participation, and when it was last read. Versions up to 0.10.0 neither
-    /// send nor keep this field or the next.
+    /// The delegate's DAL participation, and when it was last read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) dal: Option<(DalParticipation, u64)>,
     /// The key's last attestation, if octez-node no longer has the block that names its delegate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pruned_attestation: Option<Level>,
-    /// The delegate's slots in the current cycle. Versions up to 0.11.0 neither send nor keep this
-    /// field or the next.
+    /// The delegate's slots in the current cycle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cycle_readings: Option<CycleReadings>,
     /// The earliest level that the key is known to have attested in this cluster.

@@ -3,7 +3,8 @@
 //! - A running node uses format 2: [`slots`] that hold the guard and the peer records. Overwriting
 //!   a slot writes one block, whereas replacing a file writes about 16 on a journaling file system.
 //! - A clean shutdown restores format 1: one frame with the guard, and the peer records in their
-//!   own file. This is the only format that versions up to 0.7.0 read.
+//!   own file. With no write in flight, any damage is then an error, whereas a damaged slot has to
+//!   pass for a torn write.
 //!
 //! **Invariant:** both formats use the same file name, and one replaces the other atomically. No
 //! version can therefore find a stale guard beside a current one that it doesn't know about.

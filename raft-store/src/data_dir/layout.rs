@@ -61,13 +61,13 @@ files! {
     INVITATION = "invitation.json", Machine;
     /// The names of the nodes.
     NAMES = "names.json", Machine;
-    /// Which nodes are voting-only. Versions up to 0.8.0 ignore this file.
+    /// Which nodes are voting-only.
     ROLES = "roles.json", Machine;
     /// The proofs behind the chain monitor's current alarms, for the cluster in [`STOPS`].
     FINDINGS = "other-signers.json", Machine;
-    /// Why keys and nodes have stopped. Versions up to 0.8.0 ignore this file.
+    /// Why keys and nodes have stopped.
     STOPS = "stops.json", Machine;
-    /// Which keys the bakers are ready to use. Versions up to 0.9.0 ignore this file.
+    /// Which keys the bakers are ready to use.
     READINESS = "readiness.json", Machine;
     /// The splits of threshold keys, and the clients that their shares trust.
     THRESHOLD_KEYS = "shared-keys.json", Machine;

@@ -88,7 +88,7 @@ impl PeriodicTask for PeriodicWriter {
         Ok(())
     }
 
-    /// Writes everything one last time, in the format that earlier versions can read.
+    /// Writes everything one last time, in the format that tolerates no damage.
     ///
     /// **Invariant:** the `peers` file is stale while a node runs, so it is brought up to date
     /// before the guard returns to the format that relies on it.

@@ -16,8 +16,8 @@ pub(crate) enum ColumnFamilyId {
     Meta,
     /// Log entries, keyed by their index in big-endian so that they sort numerically.
     Log,
-    /// The applied state of versions up to 0.4.0. The family is empty now, but those versions still
-    /// need it to exist after a downgrade.
+    /// The applied state of versions up to 0.4.0. The family is empty now, but RocksDB opens a
+    /// database only with all of its families.
     State,
 }
 

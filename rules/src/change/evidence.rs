@@ -30,7 +30,7 @@ pub struct ChainView {
     /// Each key's last attestation in the blocks that were searched. It may be this cluster's own.
     pub attested: BTreeMap<PublicKeyHash, LevelRound>,
     /// For each key in a [handover](super::handover), the last level that its other signer is known
-    /// to have attested. Versions up to 0.9.0 don't look for that.
+    /// to have attested.
     #[serde(default)]
     pub handed_over: BTreeMap<PublicKeyHash, Level>,
 }

@@ -21,7 +21,7 @@ pub struct Intent {
     /// Whether the command only makes the key match a keys file, so that disabling the key isn't a
     /// safety stop.
     pub is_from_keys_file: bool,
-    /// Whether the command is part of a recovery. Versions up to 0.9.0 don't say.
+    /// Whether the command is part of a recovery.
     #[serde(default)]
     pub is_recovery: bool,
 }

@@ -61,7 +61,7 @@ pub struct StopRecord {
     /// A generation at which the key was enabled, which ends an earlier alarm and its stop.
     enabled_generation: Option<u64>,
     /// The latest message from another signer on each chain. The chain monitor closes its level in
-    /// the log, but can be interrupted, and versions up to 0.9.0 rely on this field instead.
+    /// the log, but can be interrupted, and a stored record may predate that.
     signed_elsewhere: BTreeMap<ChainId, Sighting>,
 }
 

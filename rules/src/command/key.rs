@@ -24,8 +24,8 @@ pub struct Enrollment {
     pub imports: Vec<ImportedWatermark>,
 }
 
-/// The JSON form of an [`Enrollment`], in which the policy's fields are inlined as older nodes
-/// expect. It's a separate definition because bincode doesn't support `flatten`.
+/// The JSON form of an [`Enrollment`], in which the policy's fields are inlined as the admin socket
+/// expects. It's a separate definition because bincode doesn't support `flatten`.
 #[derive(Deserialize, Serialize)]
 #[serde(remote = "Enrollment", deny_unknown_fields)]
 struct FlatEnrollment {

@@ -232,11 +232,10 @@ pub enum Refusal {
         level_round: LevelRound,
         baker: PublicKeyHash,
     },
-    /// The chain has long passed this level. Versions up to 0.8.0 can't decode this refusal.
+    /// The chain has long passed this level.
     #[error("{requested} is too far below the head of the chain, {head}")]
     BelowHead { requested: LevelRound, head: Level },
-    /// The fees amount to a transfer, which the policy doesn't allow. Versions up to 0.9.0 can't
-    /// decode this refusal or the next one.
+    /// The fees amount to a transfer, which the policy doesn't allow.
     #[error("the fees total {total}, which is above the cap of {FEE_CAP}")]
     FeeTooHigh { total: Mutez },
     /// A key that can bake, or has baked, was asked for a proof for another public key.

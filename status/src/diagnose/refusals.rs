@@ -120,8 +120,7 @@ pub(super) const fn has_expired(facts: &Facts, requests: &RejectionStats) -> boo
 
 /// Returns whether the reason suggests a test or another client instead of the baker.
 ///
-/// The authentication reasons get here from a lockout, from a threshold key's own check, and from
-/// nodes up to 0.9.0, which don't attribute requests.
+/// The authentication reasons get here from a lockout, and from a threshold key's own check.
 pub(super) const fn may_be_foreign(requests: &RejectionStats) -> bool {
     matches!(
         requests.last.reason,

@@ -292,7 +292,7 @@ fn no_alerting(facts: &Facts) -> Option<Problem> {
     )
 }
 
-/// Older versions don't report their settings, so a setting only counts as unset if it is empty.
+/// A node may not have reported its settings yet, so a setting only counts as unset if it is empty.
 fn is_unset_everywhere(facts: &Facts, name: &str) -> bool {
     facts.reachable_voters().all(|node| {
         node.facts

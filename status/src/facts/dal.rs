@@ -25,7 +25,7 @@ pub struct DalSlots {
     /// stands still while the DAL has no traffic.
     pub attestable: u32,
     /// Whether the delegate has been denounced for attesting a trap, which forfeits the cycle's DAL
-    /// rewards. Versions up to 0.11.0 don't report this.
+    /// rewards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_denounced: bool,
 }

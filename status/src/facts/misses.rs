@@ -8,8 +8,7 @@ use tezos::{Level, PublicKeyHash};
 
 /// The most recent missed level, and those in the 100 levels before it.
 ///
-/// It is stored compactly, to keep status messages small. It is empty while the leader runs version
-/// 0.7.0 or older, which only counts misses.
+/// It is stored compactly, to keep status messages small.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct RecentMisses {

@@ -64,7 +64,6 @@ pub struct NodeReport {
     /// Whether the node has found damage to its data, and so won't start again.
     #[serde(default)]
     pub damaged: bool,
-    /// Older versions don't report their power supply.
     #[serde(default)]
     pub power: Power,
     /// The log formats that the node can read.

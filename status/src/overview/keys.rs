@@ -21,7 +21,7 @@ pub(crate) struct KeyRow {
     /// The delegate that the key signs for, unless that is the key itself.
     pub(crate) delegate: Option<PublicKeyHash>,
     pub(crate) summary: String,
-    /// Whether the cycle's rewards are safe. Versions up to 0.11.0 don't say.
+    /// Whether the cycle's rewards are safe.
     #[serde(default)]
     pub(crate) allowance: Option<String>,
     #[serde(default)]

@@ -85,8 +85,7 @@ async fn a_node_without_a_share_refuses_the_full_key() {
 #[ignore = "in test-rest"]
 async fn shares_of_a_retired_split_cannot_be_imported() {
     let world = start(&[]).await;
-    // A key in the Octez format has no split counter, so its splits are unnumbered, as they were in
-    // version 0.6.0.
+    // A key in the Octez format has no split counter, so its splits are unnumbered.
     let key = world.dir().join("secret_keys");
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     disk::write_atomically(&key, &[secret.reveal().as_bytes()]).unwrap();

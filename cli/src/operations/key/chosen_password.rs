@@ -22,7 +22,7 @@ pub(crate) enum Purpose {
 
 /// Returns the first password in `--password-file`, or prompts for one.
 ///
-/// Version 0.6.0 accepted any nonempty password, so a poor choice only causes a warning.
+/// A poor choice only causes a warning.
 pub(crate) fn read(passwords: &Passwords, purpose: Purpose) -> Result<Password> {
     let mut lines = passwords.read()?.into_iter();
     let password = match lines.next() {

@@ -26,7 +26,7 @@ pub(crate) struct FullKeyFile {
     #[serde(rename = "splits")]
     pub(crate) last_split_number: u64,
     /// Whether the operator chose the password, as happens without `--whole-key`. Later splits of
-    /// such a key put all shares in one directory, where scripts for version 0.6.0 expect them.
+    /// such a key put all shares in one directory.
     pub(crate) chosen_password: bool,
     /// The consensus key, followed by its companion key if there is one.
     keys: Vec<Key>,

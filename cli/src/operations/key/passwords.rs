@@ -39,8 +39,8 @@ pub(crate) enum SecretKind {
     Share,
     /// The offline key from which `quorate key split` creates shares.
     FullKey,
-    /// A `whole.key` from version 0.6.0, in Octez's format. Its owner may have chosen a password
-    /// that looks generated.
+    /// A `whole.key` that version 0.6.0 wrote, in Octez's format. Its owner may have chosen a
+    /// password that looks generated.
     LegacyFullKey,
 }
 

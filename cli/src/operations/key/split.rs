@@ -53,8 +53,7 @@ struct Storage {
     generated_password: Option<String>,
     /// A key in Octez's format has no split counter, so only `--number` can number its splits.
     number: Option<u64>,
-    /// Whether all shares go directly into `--out`, as in version 0.6.0, instead of one directory
-    /// per node.
+    /// Whether all shares go directly into `--out` instead of one directory per node.
     is_flat: bool,
 }
 
@@ -143,7 +142,7 @@ impl Split {
     ///
     /// There are four cases, in this order:
     ///
-    /// 1. A new key without `--whole-key` is stored next to the shares, as in version 0.6.0.
+    /// 1. A new key without `--whole-key` is stored next to the shares.
     /// 2. With `--whole-key`, a new or existing key goes into that file.
     /// 3. A key from a full key file (`source`) stays there, and only its counter changes.
     /// 4. A key in Octez's format is left alone, because that format has no counter.
@@ -202,9 +201,8 @@ impl Split {
         })
     }
 
-    /// Writes `whole.key` into `--out`, where scripts for version 0.6.0 expect it. That version
-    /// used Octez's format, but without a split counter the nodes couldn't tell retired shares from
-    /// current ones.
+    /// Writes `whole.key` into `--out`. It doesn't use Octez's format, because without a split
+    /// counter the nodes couldn't tell retired shares from current ones.
     fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage> {
         disk::create_dir(&self.out)?;
         let path = self.out.join(FULL_KEY_FILE);

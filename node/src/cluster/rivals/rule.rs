@@ -300,7 +300,8 @@ impl LocalCluster<'_> {
         })
     }
 
-    /// Returns the lost clusters by ID, excluding this cluster, which 0.6.0 could list by mistake.
+    /// Returns the lost clusters by ID, excluding this cluster, which a stored state can list by
+    /// mistake.
     pub(super) fn lost_clusters(&self) -> impl Iterator<Item = (ClusterId, &LostCluster)> {
         self.state
             .lost_clusters

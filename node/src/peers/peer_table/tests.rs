@@ -134,7 +134,7 @@ fn a_peer_that_is_too_old_is_refused_until_it_is_upgraded_r34() {
         PeerTrust::Trusted
     );
 
-    let trust = receive_from_version(&table, "0.9.0", 2, 7);
+    let trust = receive_from_version(&table, "0.9.9", 2, 7);
     assert!(
         matches!(&trust, PeerTrust::Foreign(reason) if reason.contains("stop them all")),
         "{trust:?}"
@@ -142,7 +142,7 @@ fn a_peer_that_is_too_old_is_refused_until_it_is_upgraded_r34() {
     assert!(is_too_old() && !table.is_trusted(NodeId(2)));
 
     // A delayed hello must not retire a node that only needs an upgrade.
-    let trust = receive_from_version(&table, "0.9.0", 2, 6);
+    let trust = receive_from_version(&table, "0.9.9", 2, 6);
     assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
 
     assert_eq!(
@@ -158,6 +158,6 @@ fn a_machine_that_is_restored_with_its_old_program_is_rolled_back_r11() {
     let trust = receive_from_version(&table, &Version::current(), 2, 9);
     assert_eq!(trust, PeerTrust::Trusted);
 
-    let trust = receive_from_version(&table, "0.9.0", 3, 5);
+    let trust = receive_from_version(&table, "0.9.9", 3, 5);
     assert!(matches!(trust, PeerTrust::RolledBack(_)), "{trust:?}");
 }

@@ -146,19 +146,19 @@ async fn format_1_is_readable_only_after_a_clean_shutdown_and_is_then_current_r3
     let test_dir = TestDir::initialized();
     let mirror = test_dir.sibling("mirror");
     let files = [test_dir.file(GUARD), mirror.clone()];
-    let read_as_0_7_0 = |path: &Path| codec::decode::<RollbackGuard>(&fs::read(path).unwrap());
+    let read_format_1 = |path: &Path| codec::decode::<RollbackGuard>(&fs::read(path).unwrap());
 
     let dir = DataDir::open(&test_dir.path, Some(&mirror)).unwrap();
     let mut log = dir.open_store(&Auditor::default()).unwrap();
     for path in &files {
-        assert_eq!(read_as_0_7_0(path), Err(CodecError::Format(2)));
+        assert_eq!(read_format_1(path), Err(CodecError::Format(2)));
     }
 
     log.save_vote(&vote(4, 1)).await.unwrap();
     dir.peer_records().set_address(NodeId(2), &address("paris"));
     dir.close();
     for path in &files {
-        let guard = read_as_0_7_0(path).unwrap();
+        let guard = read_format_1(path).unwrap();
         assert_eq!(
             (guard.vote, guard.synced_sequence),
             (Some(vote(4, 1)), log.durable().sequence)
