@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          # The tests compile earlier versions.
+          # The tests compile the previous release.
           fetch-depth: 0
           persist-credentials: false
       - run: make ci

@@ -1,8 +1,10 @@
-//! R49: a safety stop holds across upgrades and rollbacks.
+//! R49: a safety stop holds across upgrades and rollbacks, and whichever program sends a command.
 
 use std::fs;
 use std::path::Path;
 
+use node::http_client;
+use rules::command::OperatorCommand;
 use serde_json::Map;
 use test_kit::wait_for;
 
@@ -10,6 +12,27 @@ use crate::support::builds::previous_release;
 use crate::support::playbook::{APPLY, Playbook};
 use crate::support::restart::{restart, shut_down};
 use crate::support::world::{PATIENCE, quorate};
+
+#[tokio::test]
+async fn the_node_refuses_an_unreviewed_command_r49() {
+    let playbook = Playbook::start().await;
+    playbook.succeeds(1, "key disable $KEY").await;
+    let before = playbook.bakery.policy().await;
+
+    let socket = playbook.bakery.world.node(1).data_dir().join("admin.sock");
+    let http = http_client::builder().unix_socket(socket).build().unwrap();
+    let enable = OperatorCommand::Enable {
+        key: playbook.bakery.key.hash(),
+        generation: before.generation,
+    };
+    let request = http.post("http://admin/commands").json(&enable);
+    let refusal = request.send().await.unwrap().text().await.unwrap();
+
+    for reason in ["preflight check", "safety stop"] {
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    assert_eq!(playbook.bakery.policy().await, before);
+}
 
 #[tokio::test]
 async fn a_damaged_stop_without_a_checksum_stays_in_force_and_closes_only_its_true_level_r49() {
