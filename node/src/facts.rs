@@ -252,7 +252,10 @@ impl Observer {
         let role = self.role_of(view, id);
         let capabilities = self.capabilities_of(view, id);
         let call_error = peer.and_then(|peer| peer.call_error.as_ref());
-        let unsupported_version = peer.and_then(|peer| peer.unsupported_version.as_ref());
+        // A node that has stopped responding is simply unreachable, whatever it used to run.
+        let unsupported_version = peer
+            .and_then(|peer| peer.unsupported_version.as_ref())
+            .filter(|_| call_error.is_none());
         let facts = self.node_facts(view, id, &capabilities);
         let is_voting_only = self.is_voting_only(view, id, member.fingerprint);
         let role_undecided = self

@@ -5,6 +5,10 @@ use tezos::{PublicKey, PublicKeyHash};
 
 use crate::manual;
 
+/// The step for a node whose data is from a newer version.
+pub const REINSTALL_ADVICE: &str =
+    "Reinstall the newer version of Quorate that this node last ran, and keep its data.";
+
 /// Says what to do about a node with an unsupported version. That node can only repeat this text,
 /// so it holds the whole upgrade step.
 pub fn explain_unsupported_version(version: &str) -> String {

@@ -63,10 +63,6 @@ const AUTHORIZED_KEY: &str = "
     Authorized key (edpk...): «$CLIENT_KEY»
     Only $CLIENT_KEY ($CLIENT_HASH) can request signatures.";
 
-/// Precedes the confirmation of a recovery that restores a key with `auto` signatures.
-const NO_DOWNGRADE: &str = r#"
-    See /usr/share/doc/quorate/upgrade.md."#;
-
 const ENROLL: &str = "
     If another signer uses this key, you can be slashed for double signing.
     Is the old signer stopped, and will it stay off after a reboot? (yes/no): «yes»

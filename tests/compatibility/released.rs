@@ -18,7 +18,7 @@ use rules::state::{CHAINS_MAX, KEYS_MAX};
 use rustix::process::Signal;
 use serde_json::Value;
 use status::Status;
-use test_kit::releases::releases;
+use test_kit::releases::{Release, releases};
 use test_kit::wait_for;
 use tezos::{Curve, SecretKey};
 
@@ -68,6 +68,16 @@ async fn every_released_field_route_and_metric_exists_r34() {
         record_outputs(&found, Path::new(&dir));
         fs::write(Path::new(&dir).join("codes.txt"), codes().join("\n") + "\n").unwrap();
         archive_data(&world, Path::new(&dir)).await;
+    }
+}
+
+/// The other tests skip a list that is missing, as those of unsupported releases are.
+#[test]
+fn the_newest_release_has_all_of_its_lists_r34() {
+    let mut folders = releases().into_iter();
+    let newest = folders.find(|folder| folder.ends_with(Release::newest().version));
+    for name in ["codes.txt", "commands.txt", "outputs.txt"] {
+        assert!(newest.as_ref().unwrap().join(name).exists(), "{name}");
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use cli::dev::cluster::Cluster;
 use cli::dev::config::Plan;
@@ -64,17 +63,8 @@ impl Build {
             builds.push(Self::start(args, &program, None, two_bakers).await?);
         }
 
-        // Earlier versions don't support threshold keys.
-        if setup.keystore == SHARE {
-            return Ok(builds);
-        }
-
         for path in &args.compare {
             let name = path.display().to_string();
-            if setup.signatures == "auto" && !supports_auto_mode(path)? {
-                screen::note(&format!("skipped: {name} has no `auto` mode"));
-                continue;
-            }
             builds.push(Self::start(args, path, Some(name), setup).await?);
         }
         Ok(builds)
@@ -154,18 +144,6 @@ pub(super) async fn start_without_keys(program: &Path, disks: &Disks) -> Result<
     let mut cluster = Cluster::create(&plan).await?;
     cluster.start().await?;
     Ok(cluster)
-}
-
-/// Reads the build's help, because an unreleased build has the previous release's version number.
-fn supports_auto_mode(program: &Path) -> Result<bool, Error> {
-    let output = Command::new(program.canonicalize()?)
-        .args(["key", "enroll", "--help"])
-        .output()
-        .map_err(|error| format!("cannot run {}: {error}", program.display()))?;
-    let help = String::from_utf8_lossy(&output.stdout);
-    Ok(help
-        .split(|character: char| !character.is_alphanumeric())
-        .any(|word| word == "auto"))
 }
 
 /// Gives each node its key file or share, and enrolls the key with the default policy.

@@ -23,10 +23,6 @@ use crate::local::machine::Machine;
 use crate::recovery::backups;
 use crate::ui::{Progress, Style, Text, output};
 
-/// The step for a node whose data is from a newer version.
-pub(super) const REINSTALL_ADVICE: &str =
-    "Reinstall the newer version of Quorate that this node last ran, and keep its data.";
-
 /// How long the nodes can take to tell each other about a change, such as a new key.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 

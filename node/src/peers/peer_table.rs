@@ -103,7 +103,9 @@ impl PeerTable {
         let mut trust = self.check_and_record(state, peer, cluster, hello, leadership);
         // The version comes last. Restoring a machine can bring back an old program too, and only
         // `RolledBack` stops that node for good.
-        if trust == PeerTrust::Trusted && !hello.version.is_supported() {
+        if hello.version.is_supported() {
+            state.unsupported_version = None;
+        } else if trust == PeerTrust::Trusted {
             state.note_unsupported_version(hello.version.clone());
             let reason = explain_unsupported_version(&hello.version);
             trust = PeerTrust::Foreign(format!("it {reason}"));

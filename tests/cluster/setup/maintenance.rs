@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use super::site::{Site, UNATTENDED_SETUP};
-use super::{BAKER, CONFIRM_NODES, ENROLL, INVITE, NO_DOWNGRADE, SECRET};
+use super::{BAKER, CONFIRM_NODES, ENROLL, INVITE, SECRET};
 
 #[test]
 #[ignore = "in test-rest"]
@@ -168,12 +168,7 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         Are the old nodes shut down, and will you erase their disks? (yes/no): «yes»
         Signing starts at level 8012472, in about 13 minutes.
         1. Node n2 of the lost cluster ... 2. Node n3 ... forget 10.0.0.3:7101";
-    let setup = site
-        .run(1, "setup")
-        .play(no_quorum)
-        .play(NO_DOWNGRADE)
-        .play(lost)
-        .play(INVITE);
+    let setup = site.run(1, "setup").play(no_quorum).play(lost).play(INVITE);
     assert!(!site.signs(1, 8_012_372));
 
     for machine in [2, 3] {

@@ -6,13 +6,13 @@ use node::config::Config;
 use node::exit::{Cause, Exit, ExitError};
 use node::own_address::is_own;
 use raft_store::data_dir::REPLACE_ADVICE;
+use status::phrasing::REINSTALL_ADVICE;
 use status::{Code, Headline, Outlook, Severity, manual};
 use tezos::sanitize::shell_quote;
 
 use super::finding::{Finding, LocalCode};
 use crate::local::machine::{Machine, service_property};
 use crate::local::worker::Task;
-use crate::operations::next_steps::REINSTALL_ADVICE;
 
 const FREE_BYTES_MIN: u64 = 256 << 20;
 const FREE_INODES_MIN: u64 = 32;

@@ -167,7 +167,7 @@ impl Readiness<'_> {
             .map(|response| response.status)
         {
             Ok(200) => return true,
-            // Either the key isn't enrolled, or the node is too old to expect a report.
+            // The key isn't enrolled.
             Ok(404) => return false,
             Ok(status) => format!("status {status}"),
             Err(error) => error,

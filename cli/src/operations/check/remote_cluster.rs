@@ -34,7 +34,7 @@ pub(super) async fn check(report: &mut Report, record: &ConnectionRecord, strict
                 add_problem(report, problem, strictness);
             }
         }
-        // The node is too old to serve its problem list.
+        // We can't decode this node's problem list.
         View::Basic(basic) => {
             report.set_headline(basic.headline());
             if basic.is_alerting && !report.is_connecting {

@@ -103,7 +103,7 @@ async fn prepare_signature_mode(
 ) -> Result<()> {
     let enrollment = &mut key.enrollment;
     match enrollment.policy.signatures {
-        // A recovery must not wait for an upgrade.
+        // A recovery must not wait for a voter to report its log formats.
         SignatureMode::Auto if !reports.auto_signatures_available => {
             enrollment.policy.signatures = SignatureMode::Recorded;
         }

@@ -2,12 +2,13 @@
 
 use node::exit::{Cause, Exit, ExitError};
 use status::Status;
+use status::phrasing::REINSTALL_ADVICE;
 
 use super::options::{Goal, Setup};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::{Machine, systemctl};
-use crate::operations::next_steps::{self, REINSTALL_ADVICE};
+use crate::operations::next_steps;
 use crate::ui::{Prompt, output, prompt};
 
 const SERVICE_IS_DISABLED: &str = "This node's service is disabled. If you have recovered its \

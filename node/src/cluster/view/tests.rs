@@ -1,13 +1,12 @@
 //! How the leader, its successors and the fault tolerance are derived from a view.
 
-use raft_store::codec;
 use raft_store::data_dir::PeerRecords;
 use raft_store::hello::Boot;
 use rules::{ClusterId, NodeId};
 use tezos::PublicKeyHash;
 
 use super::*;
-use crate::hello::Tag;
+use crate::hello::Extensions;
 use crate::peers::candidate_filter::tests::{hello, id};
 use crate::peers::peer_table::{NumberedHello, PeerTable};
 use crate::peers::transport::Peer;
@@ -17,14 +16,20 @@ fn key() -> PublicKeyHash {
     PublicKeyHash::from_bytes(&[0; 21]).unwrap()
 }
 
-/// Returns a peer that has just sent a hello, and can sign.
+/// Returns a peer that has just sent a hello, can sign, and trusts the other nodes.
 pub(in crate::cluster) fn peer(unreachable: &[u64]) -> PeerState {
-    peer_with(unreachable, BTreeMap::new())
+    peer_trusting(unreachable, hello(2, None, None).boot)
 }
 
-fn peer_with(unreachable: &[u64], extensions: BTreeMap<u8, Vec<u8>>) -> PeerState {
+/// Like `peer`, with the boot of node 2 that it trusts.
+fn peer_trusting(unreachable: &[u64], boot_of_2: Boot) -> PeerState {
     let mut hello = hello(2, id(1, 1), id(1, 1));
-    hello.raw_extensions = extensions;
+    let trusted_boots = [(2, boot_of_2), (3, hello.boot)];
+    let extensions = Extensions {
+        trusted_boots: trusted_boots.map(|(id, boot)| (NodeId(id), boot)).into(),
+        ..Extensions::default()
+    };
+    hello.raw_extensions = extensions.encode();
     hello.unreachable = unreachable.iter().copied().map(NodeId).collect();
     hello.can_sign = [(key(), true)].into();
 
@@ -55,8 +60,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
     };
 
     for (trusted, may_fail, after_stop) in [(previous, 0, 0), (current, 1, 2)] {
-        let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
-        let third = peer_with(&[], [(Tag::TrustedBoots.into(), boots)].into());
+        let third = peer_trusting(&[], trusted);
         let view = View {
             own_id: Some(NodeId(1)),
             leader: Some(NodeId(3)),

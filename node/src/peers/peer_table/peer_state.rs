@@ -287,7 +287,6 @@ impl PeerState {
             self.exited_at = None;
         }
 
-        self.unsupported_version = None;
         self.extensions = Arc::clone(&received.extensions);
         self.sequence = received.sequence;
         self.hello = Some(received.hello.clone());

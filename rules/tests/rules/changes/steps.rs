@@ -48,7 +48,7 @@ pub(super) enum Command {
     RemoveChain,
     /// `key edit --kind block`.
     RemoveKinds,
-    /// `key edit`, allowing every kind again, from an older CLI that runs no preflight check.
+    /// `key edit`, allowing every kind again, from a program that runs no preflight check.
     AddKindsUnchecked,
     Apply {
         enabled: bool,
