@@ -13,7 +13,6 @@ use super::disks::Disks;
 use super::load::Load;
 use super::{Args, Error};
 use crate::real::test_keys::TestKey;
-use crate::screen;
 
 // The values of the table's keystore column.
 pub(super) const FILE: &str = "file";
