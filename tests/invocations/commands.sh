@@ -143,7 +143,8 @@ expect 1 quorate --config n1/node.toml watermarks export $key --format octez --o
 expect 0 quorate --config n1/node.toml watermarks export $key --format octez --out octez --include-enabled
 expect 0 quorate --config n1/node.toml key disable $key --yes
 expect 0 quorate --config n1/node.toml watermarks export $key --format octez --out octez
-expect 0 quorate --config n1/node.toml key enable $key --yes
+start_octez_node $key
+expect 0 quorate --config n1/node.toml key enable $key --head http://127.0.0.1:8732 --yes
 
 # Declared keys
 cat >keys.toml <<END
@@ -217,7 +218,6 @@ eventually quorate --config n1/node.toml key list
 expect 0 quorate --config n1/node.toml cluster replace 3 "$member" --yes
 
 # Recovering from a backup
-start_octez_node $key
 configure 5
 expect 0 quorate --config n5/node.toml init
 member=$(grep -o '127[^ ]*#sha256:[^ ]*' stdout)

@@ -7,7 +7,7 @@ chain=NetXdQprcVkpaWU
 secret=unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh
 authorized_key=edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9
 
-echo offline >password
+echo offline-for-years >password
 echo incorrect >wrong-password
 
 members=()
@@ -35,7 +35,7 @@ done
 secret_keys="[{\"name\": \"ledger\", \"value\": \"ledger://a\"}, {\"name\": \"baker\", \"value\": \"$secret\"}]"
 in_terminal 0 'quorate --config n1/node.toml key import' "$secret_keys" baker
 expect 0 quorate --config n1/node.toml key generate bls12-381 --json
-in_terminal 0 'quorate --config n2/node.toml key import' "$(cat "n1/data/keys/$(field public_key_hash).key")" offline
+in_terminal 0 'quorate --config n2/node.toml key import' "$(cat "n1/data/keys/$(field public_key_hash).key")" offline-for-years
 
 for id in 1 2 3; do
 	start_node n$id
@@ -51,16 +51,16 @@ expect 1 quorate --config n1/node.toml key enroll tz1Wedpk7sDdakHJQh8WX4Z372du1K
 
 # Splitting a key
 expect 77 quorate key split --nodes 1,2,3
-for contents in Xk3-pQ9-zT4 'Xk3-pQ9-zT4-mB7 ' $'Xk3-pQ9-zT4-mB7\nnote: offline'; do
+for contents in Xk3-pQ9-zT4-mB7 'Xk3-pQ9-zT4-mB7 ' $'Xk3-pQ9-zT4-mB7\nnote: offline'; do
 	echo "$contents" >chosen-password
 	expect 0 quorate key split --nodes 1,2,3,4,5 --threshold 4 --password-file chosen-password
 	expect 0 quorate key split --nodes 1,2,3 --key split/whole.key --out split/again --password-file chosen-password
 	rm -rf split
 done
-in_terminal 77 'quorate key split --nodes 1,2,3 --out consensus' offline mistyped
-in_terminal 0 'quorate key split --nodes 1,2,3 --out consensus' offline offline
-in_terminal 0 'quorate key split --nodes 1,2,3 --out companion --role companion' typed typed
-in_terminal 0 'quorate key split --key consensus/whole.key --nodes 1,2,4 --out consensus-2' offline
+in_terminal 77 'quorate key split --nodes 1,2,3 --out consensus' offline-for-years mistyped
+in_terminal 0 'quorate key split --nodes 1,2,3 --out consensus' offline-for-years offline-for-years
+in_terminal 0 'quorate key split --nodes 1,2,3 --out companion --role companion' typed-at-a-prompt typed-at-a-prompt
+in_terminal 0 'quorate key split --key consensus/whole.key --nodes 1,2,4 --out consensus-2' offline-for-years
 expect 64 quorate key split --nodes 1,2,3 --out consensus --password-file password
 expect 77 quorate key split --nodes 1,2,3 --key consensus/whole.key --password-file wrong-password
 
