@@ -27,7 +27,7 @@ for node in n1 n2 n3; do
 	on "$node" cluster bootstrap $members
 	echo "$secret" | on "$node" key import
 done
-on n1 key list | grep -q enabled || on n1 key enroll $key --any-chain-from "$(date +%s)" --yes
+on n1 key list | grep -q enabled || on n1 key enroll $key --any-chain-from "$(date +%s)" --authorized-key none --yes
 
 echo 'Grafana: http://localhost:3000, status page: http://localhost:7201'
 echo 'From deploy/, run `docker compose stop n1` to test failover, or `docker compose down --volumes` to delete everything.'

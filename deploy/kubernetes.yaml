@@ -47,9 +47,10 @@ spec:
           command: [sh, -euc]
           args:
             - |
+              : "${OCTEZ_NODE:?set it in kubernetes.yaml, or Quorate cannot detect another signer}"
               cat >/etc/quorate/node.toml <<END
               data_dir = "/var/lib/quorate"
-              # octez_node = "http://octez-node:8732"
+              octez_node = "$OCTEZ_NODE"
               # heartbeat_url = "https://hc-ping.com/..."
 
               [peers]
@@ -71,7 +72,10 @@ spec:
               END
               until [ -e /var/lib/quorate/identity ]; do sleep 1; done
               sleep 1  # let `quorate init` finish printing its output
-          env: &env [{ name: CREDENTIALS_DIRECTORY, value: /run/secrets/quorate }]
+          env: &env
+            # Required: the RPC address of your octez-node, such as http://octez-node:8732.
+            - { name: OCTEZ_NODE, value: "" }
+            - { name: CREDENTIALS_DIRECTORY, value: /run/secrets/quorate }
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: config, mountPath: /etc/quorate }

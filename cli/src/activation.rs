@@ -43,11 +43,11 @@ use crate::local::old_signer::{self, LocalNode, OldSigner};
 use crate::recovery::{OldCluster, unfinished};
 use crate::ui::{Progress, Prompt, output};
 
-/// How long a handover waits for the chain to show whether the other signer has stopped. That
+/// How long a command waits for the chain to show whether the other signer has stopped. That
 /// takes a little over a minute on Mainnet.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(90);
+const OTHER_SIGNER_TIMEOUT: Duration = Duration::from_secs(90);
 
-const HANDOVER_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The preflight check of one command. It remembers what the operator has accepted, so it can
 /// safely run repeatedly.
@@ -135,6 +135,7 @@ impl Preflight {
                 return Ok(Clearance {
                     keys: keys.iter().copied().collect(),
                     chains,
+                    monitored_chain: self.config.monitored_chain(),
                     intent: self.intent,
                 });
             }
@@ -167,8 +168,6 @@ impl Preflight {
         commands: &[OperatorCommand],
         confirm: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<Clearance> {
-        // Commands that the rules refuse have no effect. Committing them reports the refusal.
-        let rehearse = |state: &State| change::rehearse(state, commands).unwrap_or_default();
         let without_overrides = Intent {
             resume: self.intent.resume.min(Resume::InHandover),
             allows_far_ahead: false,
@@ -179,14 +178,10 @@ impl Preflight {
         }
 
         let state = to_state(reports);
-        let mut clearance = self.clear_effects(&rehearse(&state), &state).await?;
-        // Read the keys after the chain, so that their watermarks cover our own attestations.
-        let state = to_state(&self.node.keys().await?);
-        let effects = rehearse(&state);
-        let mut evidence = clearance.evidence(&self.node, &effects).await?;
-        self.wait_for_handover(&mut clearance, &effects, &state, &mut evidence)
-            .await;
-        refuse_if_any(&clearance.objections(&effects, self.intent, &evidence))?;
+        let mut clearance = self
+            .clear_effects(&rehearse(&state, commands), &state)
+            .await?;
+        let (effects, evidence) = self.review(&mut clearance, commands).await?;
 
         preview::warn_about_overrides(&clearance.objections(
             &effects,
@@ -205,45 +200,53 @@ impl Preflight {
         }
     }
 
+    /// Refuses commands to which there is an objection. Otherwise, returns their effects, and the
+    /// evidence for which they have passed.
+    ///
     /// Right after a signer's last attestation, the chain looks the same whether or not that signer
     /// has stopped. If that is the only objection, this waits for the next blocks to tell.
-    async fn wait_for_handover(
+    pub(crate) async fn review(
         &self,
         clearance: &mut Clearance,
-        effects: &[Effect],
-        state: &State,
-        evidence: &mut Evidence,
-    ) {
+        commands: &[OperatorCommand],
+    ) -> Result<(Vec<Effect>, Evidence)> {
         let _progress = Progress::start("Waiting to see whether the other signer has stopped");
-        let keys: Vec<_> = clearance.keys.iter().copied().collect();
         let start = Instant::now();
 
-        while start.elapsed() < HANDOVER_TIMEOUT {
-            let objections = clearance.objections(effects, self.intent, evidence);
-            let is_undecided = objections
-                .iter()
-                .all(|(_, objection)| matches!(objection, Objection::StillAttesting { .. }));
-            if objections.is_empty() || !is_undecided {
-                return;
+        loop {
+            // Read the keys after the chain, so that their watermarks cover our own attestations.
+            let state = to_state(&self.node.keys().await?);
+            let effects = rehearse(&state, commands);
+            let evidence = clearance.evidence(&self.node, &effects).await?;
+
+            let objections = clearance.objections(&effects, self.intent, &evidence);
+            let is_undecided = !objections.is_empty()
+                && objections
+                    .iter()
+                    .all(|(_, objection)| matches!(objection, Objection::StillAttesting { .. }));
+            if !is_undecided || start.elapsed() >= OTHER_SIGNER_TIMEOUT {
+                refuse_if_any(&objections)?;
+                return Ok((effects, evidence));
             }
 
-            sleep(HANDOVER_POLL_INTERVAL).await;
-            for octez_node in &self.octez_nodes {
-                // Blocks that we fail to read must not pass for blocks without an attestation.
-                if let (mut view, Ok(())) = octez_node.view(&keys).await
-                    && octez_node
-                        .search_handovers(effects, state, &mut view)
-                        .await
-                        .is_ok()
-                {
-                    clearance
-                        .chains
-                        .entry(octez_node.chain())
-                        .or_default()
-                        .merge(view);
-                }
+            sleep(CHAIN_POLL_INTERVAL).await;
+            self.update_views(clearance, &effects, &state).await;
+        }
+    }
+
+    async fn update_views(&self, clearance: &mut Clearance, effects: &[Effect], state: &State) {
+        let keys: Vec<_> = clearance.keys.iter().copied().collect();
+        for octez_node in &self.octez_nodes {
+            // Blocks that we fail to read must not pass for blocks without an attestation.
+            if let (mut view, Ok(())) = octez_node.view(&keys).await
+                && octez_node
+                    .search_handovers(effects, state, &mut view)
+                    .await
+                    .is_ok()
+            {
+                let known = clearance.chains.entry(octez_node.chain()).or_default();
+                known.merge(view);
             }
-            evidence.chains.clone_from(&clearance.chains);
         }
     }
 
@@ -450,4 +453,9 @@ impl Preflight {
     const fn response_to(&self, hazard: &Hazard) -> Response {
         policy::respond(hazard, self.entry_point, self.operator)
     }
+}
+
+/// Commands that the rules refuse have no effect. Committing them reports the refusal.
+fn rehearse(state: &State, commands: &[OperatorCommand]) -> Vec<Effect> {
+    change::rehearse(state, commands).unwrap_or_default()
 }

@@ -22,8 +22,8 @@ use crate::migrate::{collect_all_errors, highest};
 pub struct DeclaredKey {
     pub enabled: bool,
     pub enrollment: Enrollment,
-    /// Whether the file sets `signatures`. If not, the mode depends on the cluster.
-    pub has_explicit_signature_mode: bool,
+    /// The settings that the file names. The defaults of some others depend on the cluster.
+    pub settings: Edit,
 }
 
 #[derive(Deserialize)]
@@ -67,9 +67,9 @@ impl RawKey {
         };
 
         Ok(DeclaredKey {
-            has_explicit_signature_mode: self.signatures.is_some(),
             enabled: self.enabled.unwrap_or(true),
-            enrollment: enrollment(self.public_key, chains, policy),
+            enrollment: enrollment(self.public_key, chains, policy.clone()),
+            settings: policy,
         })
     }
 
@@ -142,15 +142,11 @@ pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enroll
 pub(crate) fn add_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
     if reports.has_share(key) {
         // A threshold key can't sign operations, so it can't be a manager key. Any set of nodes
-        // produces the same signature, so there is no need to record it. And the nodes sign only
-        // for the authorized keys that they trust, so authentication can't be left off.
+        // produces the same signature, so there is no need to record it.
         policy.role.get_or_insert(KeyRole::Consensus);
         policy
             .signatures
             .get_or_insert(SignatureMode::Deterministic);
-        policy
-            .authorized_keys
-            .get_or_insert_with(|| reports.share_authorized_keys(key).to_vec());
     }
     policy
         .signatures

@@ -11,6 +11,7 @@ pub(crate) mod drill;
 pub(crate) mod key;
 pub(crate) mod membership;
 pub(crate) mod next_steps;
+pub(crate) mod offline_copy;
 pub(crate) mod onboarding;
 pub(crate) mod recover;
 pub(crate) mod setup;

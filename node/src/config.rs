@@ -105,6 +105,11 @@ impl Config {
         self.data_dir.join(layout::ADMIN_SOCKET)
     }
 
+    /// Returns the chain that the chain monitor watches, if there is one.
+    pub fn monitored_chain(&self) -> Option<tezos::ChainId> {
+        Some(self.octez_node.as_ref()?.chain())
+    }
+
     /// Returns the address at which other machines reach the signer API. It uses the host from
     /// `peers.address`, unless the API listens on an interface of its own.
     pub fn signer_address(&self) -> Address {

@@ -168,6 +168,8 @@ impl Observer {
         let cannot_fence = is_fencing_impossible(&enrolled, &threshold_keys, &nodes);
         let old_nodes = self.old_nodes(cannot_fence);
         let lasting = self.lasting.lock().clone();
+        let is_loopback_only = self.config.signer.listen.ip().is_loopback()
+            && nodes.iter().all(NodeReport::is_loopback_only);
 
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -201,6 +203,7 @@ impl Observer {
             contradicting_nodes: self.records.contradicting_nodes(),
             minute_ms: milliseconds(times.minute()),
             connect_command: self.config.baker.map(|_| self.config.connect_command()),
+            is_loopback_only,
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),
             monitoring_ping_host: self.config.heartbeat_url.as_ref().map(ToString::to_string),
             page_url: Some(self.page_url()),

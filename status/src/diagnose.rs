@@ -20,6 +20,7 @@ mod losses;
 mod migration;
 mod nodes;
 mod other_signers;
+mod policies;
 mod readiness;
 mod refusals;
 pub(crate) mod registration;
@@ -128,5 +129,6 @@ fn diagnose_running_cluster(
 
     problems.extend(settings::diagnose(facts));
     problems.extend(shares::diagnose(facts));
+    problems.extend(policies::diagnose(facts));
     problems
 }

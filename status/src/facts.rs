@@ -94,6 +94,9 @@ pub struct Facts {
     /// The command that connects a baker host, if `quorate setup` created this cluster.
     #[serde(skip)]
     pub connect_command: Option<String>,
+    /// Whether every node's signer API listens only on loopback.
+    #[serde(rename = "loopback_only")]
+    pub is_loopback_only: bool,
     /// Whether this node runs under systemd.
     #[serde(skip)]
     pub is_service: bool,

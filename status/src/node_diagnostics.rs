@@ -46,6 +46,9 @@ pub struct NodeDiagnostics {
     pub is_scraped: bool,
     /// The signer API's address and the ops port.
     pub ports: Option<(Address, u16)>,
+    /// Whether only programs on the node's own machine can reach its signer API.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_loopback_only: bool,
     pub drill: DrillHistory,
     pub faults: Vec<Fault>,
     /// Refused and failed requests from the node's own clients, newest first.

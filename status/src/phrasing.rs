@@ -19,6 +19,14 @@ pub fn explain_unsupported_version(version: &str) -> String {
     )
 }
 
+/// Says why `key` shouldn't sign blocks, without final punctuation.
+pub fn explain_tz3_risk(key: PublicKeyHash) -> String {
+    format!(
+        "{key} is a tz3 key, and baking blocks with one can get you slashed even if you never \
+         double sign"
+    )
+}
+
 /// Formats a duration, rounded down to the largest unit that fits at least twice.
 pub fn duration(seconds: u64) -> String {
     match seconds {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use node::config::Config;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tezos::Curve;
 
 use crate::support::world::{World, directory};
@@ -69,12 +69,21 @@ async fn the_container_files_are_valid_and_match_the_node() {
             write_config.replace("/etc/quorate/node.toml", &file.display().to_string());
         run(Command::new("sh")
             .args(["-euc", &write_config])
-            .env("HOSTNAME", "n1"));
+            .env("HOSTNAME", "n1")
+            .env("OCTEZ_NODE", "http://octez-node:8732"));
 
         let config = Config::load(&file).unwrap();
         let ports = (config.signer.listen.port(), config.ops_listen.port());
         assert_eq!(ports, (6732, 7201));
     }
+
+    // As shipped, the pod stops before it writes a configuration without `octez_node`.
+    let init = &pod["initContainers"][0];
+    assert_eq!(init["env"][0], json!({ "name": "OCTEZ_NODE", "value": "" }));
+    let first_line = init["args"][0].as_str().unwrap().lines().next().unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-euc", first_line]).env("OCTEZ_NODE", "");
+    assert!(!shell.output().unwrap().status.success());
 
     let text = fs::read_to_string(deploy.join("kubernetes.yaml")).unwrap();
     for port in text.split("port: ").skip(1) {

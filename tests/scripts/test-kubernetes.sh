@@ -117,12 +117,14 @@ trap '[ $? = 0 ] || diagnose >&3 2>&3' EXIT
 
 step 'installing Quorate'
 kubectl label namespace default pod-security.kubernetes.io/warn=restricted
-sed "s|image: quorate$|image: $image|" "$root/deploy/kubernetes.yaml" >deploy/kubernetes.yaml
+# There is no octez-node here. Naming another chain keeps its absence from holding up the key.
+sed -e "s|image: quorate$|image: $image|" -e 's|OCTEZ_NODE, value: ""|OCTEZ_NODE, value: "NetXnHfVqm9iesp=http://127.0.0.1:9"|' \
+	"$root/deploy/kubernetes.yaml" >deploy/kubernetes.yaml
 follow_manual 'create secret'
 if grep -q PodSecurity test.log; then fail 'the pods violate the restricted Pod Security Standard'; fi
 follow_manual 'cluster bootstrap'
 wait_until kubectl wait --for=condition=Ready pod "${pods[@]}"
-kubectl exec quorate-0 -- quorate key enroll $key --role baker --chain NetXdQprcVkpaWU=1 --yes
+kubectl exec quorate-0 -- quorate key enroll $key --role baker --chain NetXdQprcVkpaWU=1 --authorized-key none --yes
 wait_until is_fault_tolerant
 
 step 'signing through the Service'

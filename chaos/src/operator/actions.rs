@@ -130,7 +130,8 @@ impl<'a> Operator<'a> {
                 return self.install_threshold_key(first, others, Some(&backup));
             }
             Verb::Script => {
-                let output = self.run(first, &format!("{} --yes", self.setup_arguments()))?;
+                let setup = self.setup_arguments();
+                let output = self.run(first, &format!("{setup} --authorized-key none --yes"))?;
                 return self.join(first, &output, others, "");
             }
             Verb::Devices => {

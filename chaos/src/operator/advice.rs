@@ -77,8 +77,9 @@ fn advice_in_finding(finding: &Value) -> Vec<Advice> {
 
     match text(finding, "/code") {
         // `not_signed` quotes the reply to a past request, whose advice may be outdated. The command
-        // for `no_alert` starts with `quorate setup`, but only adds a monitoring URL.
-        "not_signed" | "no_alert" => Vec::new(),
+        // for `no_alert` starts with `quorate setup`, but only adds a monitoring URL. The lab's
+        // key is open on purpose.
+        "not_signed" | "no_alert" | "open_key" => Vec::new(),
         "old_signer" => vec![Advice::StopOldSigner],
         "removed" if list(finding, "/commands") == ["quorate erase"] => vec![Advice::Erase],
         // An old node that isn't running has the same code, but comes with a command to forget it.

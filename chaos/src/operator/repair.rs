@@ -88,7 +88,10 @@ impl Operator<'_> {
             Advice::Erase => return self.erase(machine),
             Advice::SendKey => "key send".to_owned(),
             Advice::Enable => format!("key enable {key}"),
-            Advice::AddKey => format!("key add --baker {key} {}", lab.key_option()),
+            Advice::AddKey => format!(
+                "key add --baker {key} {} --authorized-key none",
+                lab.key_option()
+            ),
         };
         self.run(machine, &format!("{arguments} --yes")).map(drop)
     }

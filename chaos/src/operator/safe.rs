@@ -37,8 +37,12 @@ impl<'a> Safe<'a> {
     pub(super) fn new(lab: &'a Lab) -> io::Result<Self> {
         let public = lab.key.public_key();
         let chain = ChainId::MAINNET;
-        let keys =
-            format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ {chain} = {FIRST_LEVEL} }}\n");
+        let keys = format!(
+            "[[key]]\n\
+             public_key = \"{public}\"\n\
+             chains = {{ {chain} = {FIRST_LEVEL} }}\n\
+             authorized_keys = []\n"
+        );
 
         fs::create_dir("safe")?;
         for (path, content) in [

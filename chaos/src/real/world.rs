@@ -13,6 +13,7 @@ use cli::dev::process::{NodeProcess, WaitOutcome};
 use lossyfs::Mount;
 use node::admin::KeyReport;
 use raft_store::disk;
+use rules::policy::can_bake_safely;
 use status::Status;
 
 use super::audit;
@@ -277,8 +278,14 @@ impl World {
                 &chain,
                 "--yes",
             ];
-            if key.needs_authentication {
-                arguments.extend(["--authorized-key", BAKER_PUBLIC_KEY]);
+            let authorized_key = if key.needs_authentication {
+                BAKER_PUBLIC_KEY
+            } else {
+                "none"
+            };
+            arguments.extend(["--authorized-key", authorized_key]);
+            if !can_bake_safely(key.public_key.hash()) {
+                arguments.extend(["--kind", "block,preattestation,attestation"]);
             }
             self.quorate(id, &arguments).await?;
         }

@@ -11,7 +11,7 @@ use raft_store::replica::Committed;
 use rules::change::{self, ChainViews, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
 use status::Rival;
-use tezos::PublicKeyHash;
+use tezos::{ChainId, PublicKeyHash};
 
 use crate::Result;
 use crate::keys_file::plan::to_state;
@@ -23,6 +23,7 @@ pub(crate) struct Clearance {
     /// The keys that have passed the check. Nothing can be opened for any other key.
     pub(super) keys: BTreeSet<PublicKeyHash>,
     pub(super) chains: ChainViews,
+    pub(super) monitored_chain: Option<ChainId>,
     pub(super) intent: Intent,
 }
 
@@ -84,6 +85,7 @@ impl Clearance {
             chains: self.chains.clone(),
             stops: node.stop_records(&keys).await?,
             claimed_elsewhere: Rival::keys_in_use(&node.status().await?.rivals),
+            monitored_chain: self.monitored_chain,
         })
     }
 
@@ -181,6 +183,7 @@ mod tests {
         let clearance = Clearance {
             keys: cleared.key().into_iter().collect(),
             chains: ChainViews::new(),
+            monitored_chain: None,
             intent: Intent::default(),
         };
         for (command, is_cleared) in [(cleared, true), (enroll_new_key(), false)] {

@@ -71,13 +71,13 @@ pub(super) const fn respond(
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Present) => Confirm,
         (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Absent) => Refuse,
 
-        // A gapless migration enrolls the key seconds after the old signer's last signature. The
-        // clearance refuses later if the command would leave that signature's level open.
+        // What these commands do about the chain depends on their effect, so the clearance's review
+        // decides: without an observation period, it waits for the last blocks to be quiet.
         (Hazard::RecentSignature { .. }, KeyCommand, _) => Warn,
         (Hazard::RecentSignature { .. }, ManualRecovery | Guided, _) => Refuse,
 
-        // These commands accept an explicit first level precisely so that they work without an
-        // octez-node.
+        // A recovery accepts an explicit first level precisely so that it works without an
+        // octez-node. For a key command, this gives the cause of the review's refusal.
         (
             Hazard::OctezNodeUnavailable(_) | Hazard::BlocksUnreadable(_),
             KeyCommand | ManualRecovery,

@@ -127,9 +127,8 @@ pub(super) enum Command {
     /// Resume signing with a disabled key
     ///
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
-    /// for another signer with the same key. Without an octez-node, there is no observation
-    /// period, and signing resumes immediately, unless the key was disabled because of another
-    /// signer. Such a key can only be enabled with a synced octez-node.
+    /// for another signer with the same key. That takes the chain head, from `octez_node` in node.toml or
+    /// from `--head`. Only a key that can't have a period on that chain resumes immediately.
     #[command(after_help = examples::ENABLE)]
     Enable(change::EnableArgs),
     /// Update the enrolled keys to match a file

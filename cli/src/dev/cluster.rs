@@ -217,6 +217,8 @@ impl Cluster {
         let missing = self.unenrolled_keys(first.id()).await?;
         try_join_all(missing.iter().map(|key| async move {
             let mut arguments = vec!["key", "enroll", key, "--yes", "--any-chain-from", "0"];
+            // The demo has no stake to lose, so even its tz3 key bakes.
+            arguments.extend(["--kind", "block,preattestation,attestation"]);
             if let Some(mode) = self.signatures {
                 arguments.extend(["--signatures", mode]);
             }

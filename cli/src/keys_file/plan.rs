@@ -111,7 +111,7 @@ pub(super) fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refu
 fn steps_for_key(current: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
     let mut enrollment = declared.enrollment.clone();
     let key = enrollment.public_key.hash();
-    if !declared.has_explicit_signature_mode {
+    if declared.settings.signatures.is_none() {
         enrollment.policy.signatures = current.default_signature_mode(key);
     }
 

@@ -241,8 +241,9 @@ impl Connect {
                 &signers,
                 migrated_keys,
                 &stale_wallets,
+                self.prompt,
             )
-            .await;
+            .await?;
             drop(progress);
 
             if wallets.is_guess && !plan.changes.is_empty() {

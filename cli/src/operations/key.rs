@@ -10,6 +10,7 @@ pub(crate) mod change;
 pub(crate) mod check;
 pub(crate) mod chosen_password;
 pub(crate) mod copy;
+pub(crate) mod defaults;
 pub(crate) mod delete;
 mod dropped_items;
 pub(crate) mod enroll;

@@ -190,7 +190,7 @@ pub(crate) fn show_connect(machine: &Machine, when: &str, keys: &[PublicKeyHash]
     for key in keys {
         command.push_str(&format!(" --key {key}"));
     }
-    show_command(
+    output::command(
         &format!("\n{when} connect your baker. On the baker host, run as root:"),
         &command,
     );
@@ -212,7 +212,7 @@ pub(crate) fn show_balancer_update(machine: &Machine, addresses: &str) -> Result
          it. Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, \
          run there:"
     );
-    show_command(&introduction, &config.connect_command());
+    output::command(&introduction, &config.connect_command());
     Ok(())
 }
 
@@ -237,14 +237,6 @@ pub(crate) fn show_retired_node(dir: &Path) {
         "The old node has been retired permanently. Its data is now in {}.",
         dir.display()
     ));
-}
-
-/// Prints an introduction, followed by a command (or one per line) for the operator to copy.
-pub(crate) fn show_command(introduction: &str, command: &str) {
-    output::paragraph(&format!("{introduction}\n"));
-    for line in command.lines() {
-        output::eprint(&Text::new(Style::Command, format!("    {line}")));
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ pub(crate) mod chain;
 pub(crate) mod device;
 pub(crate) mod enrollment;
 pub(crate) mod hsm;
-pub(crate) mod offline_copy;
 pub(crate) mod register;
 pub(crate) mod rotate;
 pub(crate) mod secrets;

@@ -81,6 +81,14 @@ pub fn paragraph(text: &str) {
     eprint(&Text::plain(text));
 }
 
+/// Prints an introduction, followed by a command to copy.
+pub(crate) fn command(introduction: &str, command: &str) {
+    paragraph(&format!("{introduction}\n"));
+    for line in command.lines() {
+        eprint(&Text::new(Style::Command, format!("    {line}")));
+    }
+}
+
 pub fn warning(text: &str) {
     labeled(Style::Warning, "warning:", text);
 }

@@ -90,6 +90,7 @@ async fn gather_evidence(
         chains,
         stops: admin.records.gather_stop_records(&keys).await,
         claimed_elsewhere: Rival::keys_in_use(&admin.cluster.rivals()),
+        monitored_chain: admin.config.monitored_chain(),
     }
 }
 

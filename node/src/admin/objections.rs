@@ -43,8 +43,12 @@ pub fn diagnosis(key: PublicKeyHash, objection: Objection) -> String {
              level. A baker's file also records the requests that Quorate refused"
         ),
         Objection::StillAttesting { chain, level } => format!(
-            "this would enable {key}, but its other signer seems to be running: it has recently \
+            "this lets {key} sign, but its other signer seems to be running: it has recently \
              attested level {level} on {chain}"
+        ),
+        Objection::ChainUnreadable { chain } => format!(
+            "this lets {key} sign without an observation period, and the last blocks of {chain} \
+             could not be checked for another signer"
         ),
         Objection::StillClaimed => {
             format!("this would enable {key}, but another cluster says that it is still using it")
@@ -89,9 +93,10 @@ fn fix(key: PublicKeyHash, objection: Objection) -> String {
             "If octez-node is unavailable, try again once it is back. If you are sure that every \
              other signer is off for good, {CONFIRM}."
         ),
-        Objection::StillAttesting { .. } => {
-            "Stop that signer permanently, wait a minute, and use its final watermarks.".to_owned()
-        }
+        Objection::StillAttesting { .. } => "Stop that signer permanently, and run this command again. If \
+            it imports watermarks, use the final ones.".to_owned(),
+        Objection::ChainUnreadable { .. } => "Try again once the octez-node is synced, or switch to another \
+            one with `quorate setup --octez-node ADDRESS`.".to_owned(),
         Objection::StillClaimed => format!(
             "Disable the key in that cluster, and use its final watermarks. If you are sure that \
              the claim in `quorate status` is false, run `quorate key enable {key}`."

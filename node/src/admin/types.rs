@@ -113,6 +113,13 @@ impl KeyReports {
         Some(report.enrolled.as_ref()?.to_key(report.public_key.clone()))
     }
 
+    /// Returns the policy of an enrolled key, unless it is only the placeholder of a recovery.
+    pub fn chosen_policy(&self, key: PublicKeyHash) -> Option<&Policy> {
+        let is_placeholder = self.enrolled_key(key)?.is_placeholder();
+        let enrolled = self.enrolled(key).filter(|_| !is_placeholder)?;
+        Some(&enrolled.policy)
+    }
+
     /// Returns the authorized keys that can request partial signatures for `key` from this node.
     pub fn share_authorized_keys(&self, key: PublicKeyHash) -> &[PublicKey] {
         self.find(key)

@@ -255,6 +255,7 @@ impl Observer {
                 .scraped_at
                 .is_some_and(|at| at.elapsed() < SCRAPE_EXPIRY),
             ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
+            is_loopback_only: self.config.signer.listen.ip().is_loopback(),
             drill: state.drill,
             invitation: state
                 .invitation

@@ -29,7 +29,9 @@ impl OctezNode {
         let search = self
             .find_attestations(header.level, RECENT_LEVELS, keys, &mut view)
             .await;
-        (view, age.and(search))
+        let result = age.and(search);
+        view.has_recent_blocks = result.is_ok();
+        (view, result)
     }
 
     /// Extends a view with the first minute of the past levels that these changes open. That is

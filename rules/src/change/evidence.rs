@@ -17,6 +17,8 @@ pub struct Evidence {
     pub stops: StopRecords,
     /// The keys that another cluster with a quorum claims to have enabled.
     pub claimed_elsewhere: BTreeSet<PublicKeyHash>,
+    /// The chain that the chain monitor watches, if `octez_node` is set.
+    pub monitored_chain: Option<ChainId>,
 }
 
 /// A view of each chain for which there is an octez-node, whether or not that node is working.
@@ -27,6 +29,9 @@ pub type ChainViews = BTreeMap<ChainId, ChainView>;
 pub struct ChainView {
     /// How far the chain has advanced.
     pub head: Head,
+    /// Whether the [last blocks](super::RECENT_LEVELS) below a current head were searched.
+    #[serde(default)]
+    pub has_recent_blocks: bool,
     /// Each key's last attestation in the blocks that were searched. It may be this cluster's own.
     pub attested: BTreeMap<PublicKeyHash, LevelRound>,
     /// For each key in a [handover](super::handover), the last level that its other signer is known
@@ -95,6 +100,7 @@ impl ChainView {
     /// Combines the reports of two octez-nodes on the same chain, either of which may be lagging.
     pub fn merge(&mut self, other: Self) {
         self.head = self.head.max(other.head);
+        self.has_recent_blocks |= other.has_recent_blocks;
         for (key, position) in other.attested {
             let latest = self.attested.entry(key).or_insert(position);
             *latest = position.max(*latest);

@@ -88,6 +88,12 @@ pub fn end_of_observation(head: Level) -> Level {
     Level::new(head.get().saturating_add(OBSERVATION_LEVELS)).unwrap_or(Level::MAX)
 }
 
+/// Returns whether `key` has a first level that an observation period on `chain` could raise.
+#[must_use]
+pub fn can_have_period(key: &EnrolledKey, chain: ChainId) -> bool {
+    first_level_mut(&mut key.policy.chains.clone(), Some(key), chain).is_some()
+}
+
 /// Returns the entry in `chains` that can be raised for `chain`.
 pub(super) fn first_level_mut<'a>(
     chains: &'a mut Chains,

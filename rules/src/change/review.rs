@@ -1,13 +1,14 @@
 //! The rules that every change to a key must pass.
 
 use serde::{Deserialize, Serialize};
-use tezos::{ChainId, Kind, Level};
+use tezos::{ChainId, Kind, Level, LevelRound};
 
 use super::effect::{Effect, first_open_position};
 use super::evidence::{Evidence, Head};
 use super::handover::{self, is_above_watermarks};
+use super::plan::can_have_period;
 use super::stop::{Sighting, Stop};
-use super::{LEVELS_ABOVE_HEAD_MAX, RECENT_LEVELS};
+use super::{LEVELS_ABOVE_HEAD_MAX, RECENT_LEVELS, WATCHED_LEVELS};
 
 /// What the sender of a command vouches for. The default vouches for nothing.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -54,8 +55,10 @@ pub enum Objection {
     UnfinishedRecovery,
     /// The change would be a handover, but the chain doesn't show that there was another signer.
     UnconfirmedHandover,
-    /// The change would be a handover, but the other signer has recently attested `level`.
+    /// The change would let the key sign beside another signer, which has recently attested `level`.
     StillAttesting { chain: ChainId, level: Level },
+    /// The change opens levels without an observation period, and the last blocks couldn't be read.
+    ChainUnreadable { chain: ChainId },
     /// The change would be a handover, but another cluster says that it's still using the key.
     StillClaimed,
     /// The change leaves `level` open, although another signer has signed there.
@@ -81,6 +84,14 @@ pub fn review(effect: &Effect, intent: Intent, evidence: &Evidence) -> Vec<Objec
         objections.push(Objection::UnfinishedRecovery);
     } else {
         objections.extend(lifts_safety_stop(effect, intent.resume, evidence));
+    }
+    // A recovery has its own check of the chain, and must work without an octez-node.
+    if !intent.is_recovery {
+        for objection in starts_unobserved(effect, evidence) {
+            if !objections.contains(&objection) {
+                objections.push(objection);
+            }
+        }
     }
     objections.extend(opens_signed_levels(effect, evidence));
 
@@ -150,11 +161,49 @@ fn other_signer_is_active(effect: &Effect, evidence: &Evidence) -> Option<Object
         .chain(evidence.handed_over(effect.key));
     attested.find_map(|(chain, level)| {
         let head = evidence.chains.get(&chain)?.head.level()?;
-
-        // The head contains the attestations for the level before it.
-        let quiet_levels = head.get().saturating_sub(1).saturating_sub(level.get());
-        (quiet_levels < RECENT_LEVELS).then_some(Objection::StillAttesting { chain, level })
+        is_recent(level, head).then_some(Objection::StillAttesting { chain, level })
     })
+}
+
+/// Without an observation period that the chain monitor watches, only the last blocks can show that
+/// another signer has stopped.
+fn starts_unobserved(effect: &Effect, evidence: &Evidence) -> impl Iterator<Item = Objection> {
+    evidence.chains.iter().filter_map(|(&chain, view)| {
+        let start = effect.opens_from(chain)?;
+        // The head can have advanced a little since the period was chosen.
+        let has_period = matches!(
+            view.head,
+            Head::Current(head) if start.get() >= head.get().saturating_add(WATCHED_LEVELS)
+        );
+        if has_period && evidence.monitored_chain == Some(chain) {
+            return None;
+        }
+
+        let own_watermark = effect
+            .before
+            .as_ref()
+            .and_then(|key| key.watermark(chain, Kind::Attestation));
+        let foreign = view
+            .attested
+            .get(&effect.key)
+            .filter(|attested| Some(**attested) > own_watermark);
+        if let Some((&LevelRound { level, .. }, head)) = foreign.zip(view.head.level())
+            && is_recent(level, head)
+        {
+            return Some(Objection::StillAttesting { chain, level });
+        }
+
+        // An outage must not block a key that no working octez-node could give a period either.
+        let is_unchecked = !view.has_recent_blocks && can_have_period(&effect.after, chain);
+        is_unchecked.then_some(Objection::ChainUnreadable { chain })
+    })
+}
+
+/// Returns whether an attestation at `level` suggests that its signer is still running.
+const fn is_recent(level: Level, head: Level) -> bool {
+    // The head contains the attestations for the level before it.
+    let quiet_levels = head.get().saturating_sub(1).saturating_sub(level.get());
+    quiet_levels < RECENT_LEVELS
 }
 
 /// A known message is harmless if the key starts above its level. A gapless migration may start at

@@ -106,7 +106,7 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
         }
         Fault::OpenSigner { error } => {
             let diagnosis = format!("On {nodes}, a baker can bypass Quorate");
-            Problem::new(Code::Setting, Severity::Later, diagnosis).with_fix(error)
+            Problem::new(Code::Setting, Severity::Stake, diagnosis).with_fix(error)
         }
         Fault::StaleGuard { .. } => problem(Code::StaleGuard, Severity::Soon).with_fix(
             "Signing continues, but a restored disk could go unnoticed. Repair that volume before \

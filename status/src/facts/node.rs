@@ -73,6 +73,16 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// Returns whether its signer API listens only on loopback. Until the node has said so, that is
+    /// plausible only if its peers reach it there too.
+    pub fn is_loopback_only(&self) -> bool {
+        let diagnostics = &self.facts.diagnostics;
+        if diagnostics.ports.is_some() {
+            return diagnostics.is_loopback_only;
+        }
+        self.address.ip().is_some_and(|ip| ip.is_loopback())
+    }
+
     /// Formats the node as `name (address)`.
     pub fn describe(&self) -> String {
         format!("{} ({})", self.name, self.address.without_default_port())

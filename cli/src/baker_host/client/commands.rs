@@ -99,21 +99,43 @@ impl WalletCommands {
 
     /// Returns the command that backs up the wallet's keys, if it has any, and the backup's location.
     pub(crate) fn backup(&self) -> Option<(ShellCommand, String)> {
-        let dir = self.dir_in_commands();
-        let files: Vec<_> = ["secret_keys", "public_keys", "public_key_hashs"]
-            .into_iter()
-            .filter(|name| self.dir.join(name).exists())
-            .map(|name| dir.join(name).display().to_string())
-            .collect();
+        let files = self.key_files();
         if files.is_empty() {
             return None;
         }
 
         let on_host = disk::first_unused_path(&self.dir.join(BACKUP_PREFIX));
-        let destination = dir.join(on_host.file_name()?).display().to_string();
-        let mut words = vec!["install", "-D", "-m", "600", "-t", &destination];
-        words.extend(files.iter().map(String::as_str));
-        Some((self.as_owner(&words), destination))
+        let destination = self
+            .dir_in_commands()
+            .join(on_host.file_name()?)
+            .display()
+            .to_string();
+        Some((
+            self.as_owner(&copy_command(&files, &destination)),
+            destination,
+        ))
+    }
+
+    /// Returns the commands that back up the wallet's keys to a directory of the operator's.
+    ///
+    /// They don't run as the wallet's owner, who can rarely write to removable storage. That storage
+    /// may be unplugged at any moment, so they wait for the copy to reach it.
+    pub(crate) fn backup_to(&self, destination: &Path) -> [ShellCommand; 2] {
+        let destination = destination.display().to_string();
+        let files = self.key_files();
+        [
+            copy_command(&files, &destination),
+            vec!["sync", "-f", &destination],
+        ]
+        .map(|words| ShellCommand::for_user(Uid::effective(), words))
+    }
+
+    fn key_files(&self) -> Vec<String> {
+        ["secret_keys", "public_keys", "public_key_hashs"]
+            .into_iter()
+            .filter(|name| self.dir.join(name).exists())
+            .map(|name| self.dir_in_commands().join(name).display().to_string())
+            .collect()
     }
 
     /// Says where the operator must run these commands.
@@ -171,4 +193,10 @@ fn why_unrunnable(
         ),
         Err(_) => Some("its `config` file is unreadable or invalid, which you must correct first"),
     }
+}
+
+fn copy_command<'a>(files: &'a [String], destination: &'a str) -> Vec<&'a str> {
+    let mut words = vec!["install", "-D", "-m", "600", "-t", destination];
+    words.extend(files.iter().map(String::as_str));
+    words
 }

@@ -27,10 +27,11 @@ Examples:
 pub(super) const ENROLL: &str = "\
 Examples:
   # Start signing 30 levels above the chain head
-  quorate key enroll tz1... --head http://127.0.0.1:8732
+  quorate key enroll tz1... --authorized-key edpk...
 
   # Continue from the watermarks of a stopped octez-signer
-  quorate key enroll tz1... --watermarks octez:~/.tezos-signer";
+  quorate key enroll tz1... --watermarks octez:~/.tezos-signer \\
+    --authorized-keys-file ~/.tezos-signer/authorized_keys";
 
 pub(super) const EDIT: &str = "\
 Examples:

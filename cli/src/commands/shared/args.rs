@@ -109,6 +109,9 @@ pub(in crate::commands) struct PolicyArgs {
     ballots: Vec<Option<Ballot>>,
     /// Set the keys that can request signatures. Repeat for every key, or pass `none` to turn
     /// request authentication off
+    ///
+    /// An enrolled key keeps its list by default. A new key needs this option in a script, unless it
+    /// inherits its baker's list, or the signer API listens only on loopback.
     #[arg(
         long = "authorized-key",
         value_name = "PUBLIC_KEY",

@@ -33,9 +33,8 @@ pub(in crate::commands) struct AddArgs {
     /// can reach a node can request signatures.
     ///
     /// Defaults to the authorized keys of the octez-signer that is being replaced and of this
-    /// baker's enabled keys. A new baker inherits those of the other bakers, after a question or a
-    /// warning. If there are none, a new cluster prompts for one, and unattended runs use `none`.
-    /// Whenever the choice is in doubt, a terminal asks, and unattended runs require this option.
+    /// baker's enabled keys. If there are none, or the choice is in doubt, a terminal asks, and a
+    /// script requires this option. A signer API that listens only on loopback needs none.
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = list_item::<PublicKey>)]
     authorized_key: Vec<Option<PublicKey>>,
     /// Confirm that no other signer uses the keys, and that the other machines are yours

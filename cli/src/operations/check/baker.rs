@@ -117,6 +117,7 @@ pub(crate) async fn check_url(
         LocalCode::BakerNamesUnknownKey,
         LocalCode::DefaultRemoteSigner,
         LocalCode::NotInspected,
+        LocalCode::SecretInBackup,
     ]);
 
     clients.extend(

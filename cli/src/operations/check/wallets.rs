@@ -230,7 +230,9 @@ fn check_backups(report: &mut Report, wallet: &Wallet, keys: &KeyLookups) {
             .iter()
             .any(|key| backup.secret_key_alias(*key).is_some());
         if has_secret_key {
-            report.extend(secret_in_backup(&backup));
+            // A script's `connect` has nowhere else to put the key, so it must not fail for this.
+            let severity = report.unless_connecting(Severity::Later);
+            report.extend(secret_in_backup(&backup, severity));
         }
     }
 }
@@ -278,7 +280,7 @@ fn key_mismatch(wallet: &Wallet, alias: &Alias, frontend: &Frontend) -> Option<F
     )
 }
 
-fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
+fn secret_in_backup(backup: &Wallet, severity: Severity) -> Option<Finding> {
     let file = backup.dir.join("secret_keys");
     // The backup's parent is the wallet. Its owner could replace the file with a symlink, so
     // `shred` must run as that user rather than as root.
@@ -292,11 +294,9 @@ fn secret_in_backup(backup: &Wallet) -> Option<Finding> {
         backup.dir.display()
     );
     Some(
-        // This is only a hint, and doesn't fail the check: no baker signs from the backup, which
-        // `quorate connect` itself made.
-        Finding::new(LocalCode::SecretInBackup, Severity::Nothing, diagnosis).with_command(
-            "Copy it to offline storage first, because the nodes may have the only other copy. \
-             Then delete it",
+        Finding::new(LocalCode::SecretInBackup, severity, diagnosis).with_command(
+            "An intruder on this host could use it. Copy it to offline storage first, because the \
+             nodes may have the only other copy. Then delete it",
             shred.text(),
         ),
     )

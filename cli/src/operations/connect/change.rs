@@ -4,20 +4,27 @@
 //! balancer's address (the `Frontend`). The wallet may also need an
 //! [authorized key](rules::state::Policy::authorized_keys).
 
+use std::path::PathBuf;
+
+use node::exit::ExitError;
+use raft_store::disk;
 use status::Severity;
 use status::phrasing::capitalize;
 use tezos::PublicKeyHash;
 
 use super::target::Target;
+use crate::Result;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
 use crate::local::octez::Program;
 use crate::local::old_signer::DetectedSigner;
 use crate::local::shell_command::ShellCommand;
 use crate::local::stopping::{can_restart, stop_command};
-use crate::local::wallets::{Alias, SigningMethod};
+use crate::local::wallets::{Alias, BACKUP_PREFIX, SigningMethod, real_path};
 use crate::operations::check::finding::{Finding, LocalCode};
 use crate::operations::check::signers::restart_dependency_advice;
+use crate::operations::offline_copy;
+use crate::ui::output;
 
 /// What has to change in one wallet.
 pub(super) struct Change<'a> {
@@ -31,6 +38,8 @@ pub(super) struct Change<'a> {
     pub(super) imports: Vec<AliasImport>,
     create_authorized_key: Option<ShellCommand>,
     pub(super) restarts_bakers: bool,
+    /// Where the operator wants the backup. By default, it stays inside the wallet.
+    backup_dir: Option<PathBuf>,
 }
 
 /// A wallet entry to create or overwrite.
@@ -77,7 +86,41 @@ impl<'a> Change<'a> {
             restarts_bakers: !imports.is_empty(),
             imports,
             create_authorized_key,
+            backup_dir: None,
         }
+    }
+
+    /// Asks where to keep the secret keys that this change removes from the wallet, if there are any.
+    pub(super) async fn ask_for_backup_dir(&mut self) -> Result<()> {
+        if !self.replaces_secret_key() {
+            return Ok(());
+        }
+
+        let wallet = &self.target.client.wallet.dir;
+        output::paragraph(&format!(
+            "\n{} contains your baker's secret key, which must leave this host, or an intruder here \
+             could use it. Quorate saves a copy for you to keep offline. Choose a directory on \
+             removable storage, such as /media/usb.",
+            wallet.display()
+        ));
+        let dir = offline_copy::ask_for_directory(|dir| {
+            let existing = dir.ancestors().find(|path| path.exists()).unwrap_or(dir);
+            if real_path(existing).starts_with(real_path(wallet)) {
+                return Err(ExitError::failed("Choose a directory outside the wallet."));
+            }
+            offline_copy::check_is_durable(dir)
+        })
+        .await?;
+
+        // Creating it now keeps the next wallet's backup from getting the same name.
+        let backup_dir = disk::first_unused_path(&dir.join(BACKUP_PREFIX));
+        disk::create_dir(&backup_dir)?;
+        self.backup_dir = Some(backup_dir);
+        Ok(())
+    }
+
+    fn replaces_secret_key(&self) -> bool {
+        self.replaced.iter().copied().any(is_secret)
     }
 
     /// Also restarts the bakers without an import, unless that must be left to the operator.
@@ -106,12 +149,10 @@ impl<'a> Change<'a> {
         if let Some(url) = &self.url
             && !self.imports.is_empty()
         {
-            commands.extend(
-                client
-                    .commands
-                    .backup()
-                    .map(|(command, _destination)| command),
-            );
+            match &self.backup_dir {
+                Some(dir) => commands.extend(client.commands.backup_to(dir)),
+                None => commands.extend(client.commands.backup().map(|(command, _)| command)),
+            }
             for AliasImport { name, key } in &self.imports {
                 commands.push(client.commands.octez_client([
                     "import",
@@ -211,10 +252,12 @@ impl<'a> Change<'a> {
 
     pub(super) fn describe_backup(&self) -> Option<String> {
         let client = self.target.client;
-        let (_, copy) = client.commands.backup()?;
-        let is_secret = |alias: &Alias| alias.signing_method == SigningMethod::LocalSecret;
-        let content = if self.replaced.iter().copied().any(is_secret) {
-            "It contains your baker's secret key."
+        let copy = match &self.backup_dir {
+            Some(dir) => dir.display().to_string(),
+            None => client.commands.backup()?.1,
+        };
+        let content = if self.replaces_secret_key() {
+            "It contains your baker's secret key, so keep it offline."
         } else if client.aliases.iter().any(is_secret) {
             "It contains the same secret keys as the wallet."
         } else {
@@ -222,6 +265,10 @@ impl<'a> Change<'a> {
         };
         Some(format!("The wallet was backed up to {copy}. {content}"))
     }
+}
+
+fn is_secret(alias: &Alias) -> bool {
+    alias.signing_method == SigningMethod::LocalSecret
 }
 
 /// Finds a running baker that couldn't start again after the imports, and the key that it would lack.

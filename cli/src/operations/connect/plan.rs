@@ -60,11 +60,12 @@ impl Plan {
         signers: &[DetectedSigner<'_>],
         migrated_keys: &[PublicKeyHash],
         stale_wallets: &[Wallet],
-    ) -> Self {
+        prompt: Prompt,
+    ) -> Result<Self> {
         let mut plan = Self::default();
         // With no wallet to switch, all we could do is disable a signer that nothing replaces.
         if targets.is_empty() {
-            return plan;
+            return Ok(plan);
         }
 
         let mut automatic = Vec::new();
@@ -87,16 +88,21 @@ impl Plan {
         }
 
         if baker_needs_manual_steps {
-            return plan;
+            return Ok(plan);
         }
 
+        if prompt.is_attended() {
+            for change in &mut automatic {
+                change.ask_for_backup_dir().await?;
+            }
+        }
         if !automatic.iter().any(Change::leaves_stale_baker) {
             plan.disable_signers(signers, migrated_keys);
         }
         for change in &automatic {
             plan.add(change, signers);
         }
-        plan
+        Ok(plan)
     }
 
     /// Disables the old signers that run as services and are no longer needed.

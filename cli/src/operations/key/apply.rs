@@ -9,6 +9,8 @@ use node::config::Config;
 use rules::change::Intent;
 
 use super::change::nothing_changed;
+use super::defaults::Defaults;
+use super::defaults::authorized_keys::Syntax;
 use super::observation_period::{Notice, ObservationPeriod};
 use super::{check, pending};
 use crate::Result;
@@ -27,6 +29,7 @@ pub(crate) async fn apply(
 ) -> Result<()> {
     let config = &Config::load(config_file)?;
     let reports = node.keys().await?;
+    fill_in_defaults(config, &node, &reports, &mut wanted, prompt).await?;
     let notices = adjust_first_levels(config, &node, &reports, &mut wanted).await?;
     print_undeclared(&reports, &wanted);
 
@@ -65,6 +68,44 @@ pub(crate) async fn apply(
         .map(|declared| declared.enrollment.public_key.hash())
         .collect();
     check::report_readiness(&node, &enabled).await;
+    Ok(())
+}
+
+async fn fill_in_defaults(
+    config: &Config,
+    node: &AdminClient,
+    reports: &KeyReports,
+    wanted: &mut [DeclaredKey],
+    prompt: Prompt,
+) -> Result<()> {
+    let defaults = Defaults {
+        node,
+        reports,
+        octez_node: config.octez_node.as_ref(),
+        baker: config.baker,
+        pair: &[],
+        syntax: Syntax::KeysFile,
+        how_to_name_kinds: r#"name its kinds in the file: `kinds = ["block", "preattestation", "attestation"]`"#,
+        prompt,
+    };
+
+    // A new key that is declared as disabled stays unenrolled, so it needs no decision yet.
+    let keys = wanted.iter_mut().filter_map(|declared| {
+        let key = declared.enrollment.public_key.hash();
+        let gets_policy = declared.enabled || reports.enrolled(key).is_some();
+        gets_policy.then_some((key, &mut declared.settings))
+    });
+    defaults.fill_in(keys.collect()).await?;
+
+    for DeclaredKey {
+        enrollment,
+        settings,
+        ..
+    } in wanted
+    {
+        let chains = enrollment.policy.chains.clone();
+        enrollment.policy = settings.clone().into_new_policy(chains);
+    }
     Ok(())
 }
 

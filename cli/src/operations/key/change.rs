@@ -203,9 +203,10 @@ impl KeyChange {
                 resume: Resume::OnPurpose,
                 ..Intent::default()
             };
-            let clearance = self
+            let mut preflight = self
                 .preflight(&config, intent)?
-                .with_octez_nodes(head.as_slice())
+                .with_octez_nodes(head.as_slice());
+            let mut clearance = preflight
                 .clear_with_prompt(&[key], async || {
                     self.prompt.confirm_despite(&warnings, &question)
                 })
@@ -221,12 +222,14 @@ impl KeyChange {
             let mut policy = current.policy.clone();
             let enabled = true;
             let notices = period.adjust(key, Some(&current), &mut policy.chains, enabled)?;
+            period.require_head(&current)?;
 
             let expected = EnrolledKey {
                 generation,
                 ..current
             };
             let commands = plan::commands(&expected, &policy, enabled);
+            preflight.review(&mut clearance, &commands).await?;
             let committed = clearance.commit(&node, commands).await?;
             notices.iter().for_each(Notice::print);
             ChangeOutput::of_last(committed)

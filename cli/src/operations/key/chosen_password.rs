@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 
 use node::exit::{Exit, ExitError};
 use node::keys::password::Password;
+use status::phrasing::capitalize;
 
 use super::passwords::Passwords;
 use crate::Result;
 use crate::ui::{output, prompt};
 
-const RECOMMENDED_LENGTH: usize = 12;
-const RECOMMENDED_DISTINCT_CHARACTERS: usize = 6;
+// These rule out only the worst choices. Whoever obtains the file can guess at it offline.
+const LENGTH_MIN: usize = 12;
+const DISTINCT_CHARACTERS_MIN: usize = 6;
 
 /// What a password protects.
 #[derive(Clone, Copy)]
@@ -21,12 +23,10 @@ pub(crate) enum Purpose {
 }
 
 /// Returns the first password in `--password-file`, or prompts for one.
-///
-/// A poor choice only causes a warning.
 pub(crate) fn read(passwords: &Passwords, purpose: Purpose) -> Result<Password> {
     let mut lines = passwords.read()?.into_iter();
     let password = match lines.next() {
-        Some(password) => password,
+        Some(password) => check_strength(password, purpose)?,
         None => prompt(purpose)?,
     };
 
@@ -40,25 +40,29 @@ pub(crate) fn read(passwords: &Passwords, purpose: Purpose) -> Result<Password> 
             "the password has {oddity}, which you must reproduce exactly to open the key"
         ));
     }
-    if is_weak(password.as_bytes()) {
-        let (file, advice) = match purpose {
-            Purpose::FullKey => (
-                "whole.key",
-                ". Use `--whole-key FILE` to get a generated password",
-            ),
-            Purpose::NewKeys => ("the saved keys", ""),
-        };
-        output::warning(&format!(
-            "the password has fewer than {RECOMMENDED_LENGTH} characters or too few different \
-             ones, so anyone who obtains {file} could guess it{advice}"
-        ));
-    }
     Ok(password)
 }
 
-fn is_weak(password: &[u8]) -> bool {
-    password.len() < RECOMMENDED_LENGTH
-        || BTreeSet::from_iter(password).len() < RECOMMENDED_DISTINCT_CHARACTERS
+fn check_strength(password: Password, purpose: Purpose) -> Result<Password> {
+    let bytes = password.as_bytes();
+    if bytes.len() >= LENGTH_MIN && BTreeSet::from_iter(bytes).len() >= DISTINCT_CHARACTERS_MIN {
+        return Ok(password);
+    }
+
+    let (file, alternative) = match purpose {
+        Purpose::FullKey => (
+            "whole.key",
+            ", or use `--whole-key FILE` to get a generated one",
+        ),
+        Purpose::NewKeys => ("the saved keys", ""),
+    };
+    Err(ExitError::new(
+        Exit::Password,
+        format!(
+            "anyone who obtains {file} could guess this password. Choose one with at least \
+             {LENGTH_MIN} characters, of which {DISTINCT_CHARACTERS_MIN} are different{alternative}"
+        ),
+    ))
 }
 
 fn prompt(purpose: Purpose) -> Result<Password> {
@@ -75,7 +79,11 @@ fn prompt(purpose: Purpose) -> Result<Password> {
 
     loop {
         if let Some(password) = prompt_twice(purpose)? {
-            return Ok(password);
+            match check_strength(password, purpose) {
+                Ok(password) => return Ok(password),
+                Err(error) => prompt::remark(&capitalize(&format!("{error}."))),
+            }
+            continue;
         }
         match purpose {
             // Someone in the middle of a guided command would type the next attempt into a shell.

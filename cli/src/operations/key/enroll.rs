@@ -12,13 +12,14 @@ use raft_store::replica::Committed;
 use rules::change::{Intent, OBSERVATION_LEVELS};
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, KeyRole};
-use tezos::sanitize::shell_quote;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::apply::check_signature_modes;
 use super::change::nothing_changed;
+use super::defaults::authorized_keys::Syntax;
+use super::defaults::{Defaults, tz3};
 use super::dropped_items;
-use super::observation_period::first_level;
+use super::observation_period::{first_level, require_monitor};
 use super::parse::KeyRef;
 use super::shares::experimental_notice;
 use super::watermark_sources::{self, WatermarkSource};
@@ -42,6 +43,8 @@ pub(crate) struct Enroll {
     pub(crate) policy: Edit,
     pub(crate) generation: Option<u64>,
     pub(crate) intent: Intent,
+    /// The command as the operator typed it, for advice that adds an option.
+    pub(crate) command_line: String,
     pub(crate) prompt: Prompt,
 }
 
@@ -60,7 +63,12 @@ impl Enroll {
             self.head = self.default_head(config, &reports)?;
         }
 
-        let mut enrollments = self.enrollments(&reports).await?;
+        if let Some(head) = &self.head {
+            require_monitor(config, head.chain())?;
+        }
+
+        let policies = self.policies(config, node, &reports).await?;
+        let mut enrollments = self.enrollments(policies, &reports).await?;
         let keys: Vec<_> = enrollments
             .iter()
             .map(|enrollment| enrollment.public_key.hash())
@@ -72,12 +80,6 @@ impl Enroll {
             !enrolled.is_some_and(|enrolled| is_repeated_import(enrolled, wanted))
         });
 
-        if self.head.is_some() && config.octez_node.is_none() {
-            output::paragraph(
-                "Set `octez_node` in node.toml so that the nodes can look for another signer \
-                 during the observation period.",
-            );
-        }
         if keys.iter().any(|key| reports.has_share(*key)) {
             output::paragraph(&experimental_notice());
         }
@@ -147,10 +149,47 @@ impl Enroll {
         Ok(keys)
     }
 
-    /// Builds an enrollment for each key. They all get the same first levels and watermarks.
-    async fn enrollments(&self, reports: &KeyReports) -> Result<Vec<Enrollment>> {
+    /// Returns each key with its settings, including the defaults for those that were omitted.
+    async fn policies(
+        &self,
+        config: &Config,
+        node: &AdminClient,
+        reports: &KeyReports,
+    ) -> Result<Vec<(PublicKey, Edit)>> {
         let public_keys = self.public_keys(reports)?;
         let hashes: Vec<_> = public_keys.iter().map(PublicKey::hash).collect();
+        let mut policies = vec![self.policy.clone(); self.keys.len()];
+        policies.extend(self.companion.as_ref().map(|_| self.companion_policy()));
+        for (hash, policy) in hashes.iter().zip(&mut policies) {
+            keys_file::add_defaults(policy, *hash, reports);
+        }
+
+        let defaults = Defaults {
+            node,
+            reports,
+            octez_node: self.head.as_ref().or(config.octez_node.as_ref()),
+            baker: config.baker,
+            pair: if self.companion.is_some() {
+                &hashes
+            } else {
+                &[]
+            },
+            syntax: Syntax::Options,
+            how_to_name_kinds: &format!("run:\n\n    {} {}", self.command_line, tz3::EVERY_KIND),
+            prompt: self.prompt,
+        };
+        let keys = hashes.iter().copied().zip(&mut policies);
+        defaults.fill_in(keys.collect()).await?;
+        Ok(public_keys.into_iter().zip(policies).collect())
+    }
+
+    /// Builds an enrollment for each key. They all get the same first levels and watermarks.
+    async fn enrollments(
+        &self,
+        policies: Vec<(PublicKey, Edit)>,
+        reports: &KeyReports,
+    ) -> Result<Vec<Enrollment>> {
+        let hashes: Vec<_> = policies.iter().map(|(key, _)| key.hash()).collect();
         let companion = hashes.get(self.keys.len());
 
         let chains = match &self.head {
@@ -163,23 +202,14 @@ impl Enroll {
         for line in &gathered.lines {
             output::paragraph(line);
         }
-        self.warn_if_authentication_is_lost();
         let chains = match chains {
             Some(chains) => chains,
             None => chains_from_imports(&gathered.imports)?,
         };
 
         let mut enrollments = Vec::new();
-        for public_key in public_keys {
-            let hash = public_key.hash();
-            let mut policy = if companion == Some(&hash) {
-                self.companion_policy()
-            } else {
-                self.policy.clone()
-            };
-            keys_file::add_defaults(&mut policy, hash, reports);
-
-            let (generation, chains) = match reports.enrolled(hash) {
+        for (public_key, policy) in policies {
+            let (generation, chains) = match reports.enrolled(public_key.hash()) {
                 // The cluster keeps the higher first levels, so those are the ones to show.
                 Some(key) => (key.generation, chains.no_lower_than(&key.policy.chains)),
                 // Generation 0 says that the key must not be enrolled yet.
@@ -201,23 +231,6 @@ impl Enroll {
             signatures: self.policy.signatures,
             authorized_keys: self.policy.authorized_keys.clone(),
             ..Edit::default()
-        }
-    }
-
-    fn warn_if_authentication_is_lost(&self) {
-        if self.policy.authorized_keys.is_some() {
-            return;
-        }
-
-        for source in &self.watermarks {
-            if let Some(file) = source.authorized_keys() {
-                output::danger(&format!(
-                    "the old signer has authorized keys, but this command sets none, so anyone \
-                     who can reach a node could request signatures; add `--authorized-keys-file \
-                     {}`",
-                    shell_quote(file)
-                ));
-            }
         }
     }
 

@@ -8,9 +8,9 @@
 //! result to the operator.
 
 use node::config::Config;
-use node::exit::ExitError;
+use node::exit::{Exit, ExitError};
 use node::octez_node::{OctezError, OctezNode};
-use rules::change::plan::{end_of_observation, safe_first_levels};
+use rules::change::plan::{can_have_period, end_of_observation, safe_first_levels};
 use rules::change::{ChainView, Evidence, Head, first_open_level};
 use rules::state::{Chains, EnrolledKey};
 use tezos::{ChainId, Level, PublicKeyHash};
@@ -41,8 +41,9 @@ impl ObservationPeriod {
             Some(octez_node) => read_head(octez_node).await.map_err(|error| error.message),
             None => Err("there is no `octez_node` in node.toml".to_owned()),
         };
-        let monitor_error = head.clone().err();
+        let mut monitor_error = head.clone().err();
         if let Some(given) = given {
+            monitor_error = why_unmonitored(config, given.chain()).or(monitor_error);
             let result = read_head(given).await;
             head = Ok(result.map_err(|error| ExitError::failed(error.message))?);
         }
@@ -90,10 +91,33 @@ impl ObservationPeriod {
             .collect())
     }
 
+    /// Refuses to enable a key without its period, unless the key couldn't have one here anyway.
+    pub(super) fn require_head(&self, key: &EnrolledKey) -> Result<()> {
+        let Err(reason) = &self.head else {
+            return Ok(());
+        };
+        let chain = match (self.evidence.chains.keys().next(), &key.policy.chains) {
+            (Some(chain), _) => Some(chain).filter(|chain| can_have_period(key, **chain)),
+            (None, Chains::Listed(levels)) => levels.keys().next(),
+            // A key for any chain, as in `quorate dev`, may not belong to a real one.
+            (None, Chains::Any { .. }) => None,
+        };
+        let Some(chain) = chain else {
+            return Ok(());
+        };
+
+        let key = key.public_key.hash();
+        Err(ExitError::failed(format!(
+            "{key} needs an observation period, because another signer may have used it, but the \
+             chain head is unknown: {reason}.\n\
+             Name a synced octez-node: `quorate key enable {key} --head {chain}=URL`\n\
+             nothing was changed"
+        )))
+    }
+
     /// Says when a disabled key will sign again, given its new `chains`.
     ///
-    /// A key that gets no period is normally enabled with a warning, so that an unavailable
-    /// octez-node doesn't block the operator. That is an error during the chain monitor's alarm.
+    /// During the chain monitor's alarm, it is an error if the key gets no period.
     fn resumption_notice(&self, current: &EnrolledKey, chains: &Chains) -> Result<Notice> {
         let key = current.public_key.hash();
         let mut resumed = current.clone();
@@ -111,7 +135,7 @@ impl ObservationPeriod {
                  then, it disables the key again."
             )),
             (Ok((_, level)), Some(reason)) => Notice::Warning(format!(
-                "{key} starts signing at level {level}, but Quorate cannot detect other signers: \
+                "{key} starts signing at level {level}, but nobody is watching for other signers: \
                  {reason}"
             )),
             (Err(reason), _) => Notice::Warning(format!(
@@ -175,6 +199,29 @@ impl Notice {
             Self::Warning(text) => output::warning(text),
         }
     }
+}
+
+/// Returns why the chain monitor wouldn't watch an observation period on `chain`, if it wouldn't.
+pub(crate) fn why_unmonitored(config: &Config, chain: ChainId) -> Option<String> {
+    (config.monitored_chain() != Some(chain))
+        .then(|| format!("there is no `octez_node` for {chain} in node.toml"))
+}
+
+/// Refuses to give a new key an observation period that nobody would watch.
+pub(crate) fn require_monitor(config: &Config, chain: ChainId) -> Result<()> {
+    let Some(reason) = why_unmonitored(config, chain) else {
+        return Ok(());
+    };
+    Err(ExitError::new(
+        Exit::Config,
+        format!(
+            "no key was enrolled, because nobody would watch for another signer during its \
+             observation period: {reason}.\n\
+             Set it on every node, for example with `quorate setup --octez-node ADDRESS`. To do \
+             without, stop every other signer, and run `quorate key enroll` with `--watermarks` or \
+             `--chain`."
+        ),
+    ))
 }
 
 /// Returns the octez-node's chain, and a level on it that the old signer cannot have signed.

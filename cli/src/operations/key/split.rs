@@ -25,6 +25,7 @@ use super::passwords::Passwords;
 use super::secret_input::SecretInput;
 use super::shares::FULL_KEY_FILE;
 use crate::Result;
+use crate::operations::offline_copy;
 use crate::ui::{Progress, output};
 
 /// Which key to split, for which nodes, and where to write the files.
@@ -153,10 +154,14 @@ impl Split {
         input: &SecretInput,
     ) -> Result<Storage> {
         if self.key_file.is_none() && self.full_key_file.is_none() {
+            offline_copy::check_is_durable(&self.out)?;
             let password = chosen_password::read(&input.passwords, Purpose::FullKey)?;
             return self.store_next_to_shares(keys, &password);
         }
 
+        if let Some(path) = &self.full_key_file {
+            offline_copy::check_is_durable(path)?;
+        }
         disk::create_dir(&self.out)?;
         let number =
             self.number_after(source.as_ref().map_or(0, |source| source.last_split_number));

@@ -53,16 +53,6 @@ impl FromStr for WatermarkSource {
     }
 }
 
-impl WatermarkSource {
-    /// Returns the path of the signer's `authorized_keys` file, if it has one.
-    pub(crate) fn authorized_keys(&self) -> Option<PathBuf> {
-        let Self::Files(SignerFormat::Octez, dir) = self else {
-            return None;
-        };
-        Some(dir.join("authorized_keys")).filter(|file| file.exists())
-    }
-}
-
 fn parse_manual(text: &str) -> Result<ImportedWatermark, String> {
     let (scope, level) = text.split_once('=').ok_or(
         "expected [KIND:]CHAIN=LEVEL[/ROUND], or octez:PATH, octez-baker:PATH, signatory:PATH, \

@@ -112,7 +112,7 @@ impl Invite {
             return Ok(None);
         }
 
-        next_steps::show_command(&introduction, &join_command);
+        output::command(&introduction, &join_command);
         output::paragraph(&format!(
             "\nYou can press Ctrl-C and resume later with `quorate {command}`.\n"
         ));

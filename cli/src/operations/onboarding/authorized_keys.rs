@@ -1,5 +1,5 @@
 //! Chooses the [authorized keys](rules::state::Policy::authorized_keys), with which a baker
-//! authenticates its requests.
+//! authenticates its requests, in the commands that start from a baker.
 //!
 //! Two kinds of key appear here. A *baking key* is one that the cluster signs with. Its policy
 //! lists its authorized keys, whose secrets stay in the bakers' wallets. An empty list turns
@@ -17,22 +17,18 @@ mod other_bakers;
 use std::path::PathBuf;
 
 use node::admin::KeyReports;
-use node::exit::{Exit, ExitError};
-use rules::state::Policy;
-use status::manual;
 use status::phrasing::join_with_and;
-use tezos::PublicKey;
+use tezos::{PublicKey, PublicKeyHash};
 
 use super::baker::Baker;
 use crate::Result;
 use crate::baker_host::client::WalletClient;
 use crate::local::machine::Machine;
-use crate::operations::key::parse;
-use crate::operations::{connect, next_steps};
-use crate::ui::{Prompt, output, prompt};
-
-const UNAUTHENTICATED: &str =
-    "Request authentication is off: anyone who can reach a node can request signatures.";
+use crate::operations::connect;
+use crate::operations::key::defaults::authorized_keys::{
+    Syntax, are_needed, ask, inherited, omission_error, raise_doubt,
+};
+use crate::ui::{Prompt, output};
 
 /// What one source of authorized keys contributes.
 enum Contribution {
@@ -45,30 +41,25 @@ enum Contribution {
 /// Chooses the authorized keys for `baker.keys`, the baking keys that are about to be enrolled,
 /// when the operator hasn't named any.
 ///
-/// Except for a threshold key, the result combines two sources. The first is the octez-signer that
-/// is being replaced, so that migrating doesn't drop its protection. The second is the enabled
-/// keys' policies, so that the baker can keep authenticating as it does now.
+/// The result combines two sources. The first is the octez-signer that is being replaced, so that
+/// migrating doesn't drop its protection. The second is the enabled keys' policies, so that the baker
+/// can keep authenticating as it does now.
 ///
-/// `predecessor` is the policy of a baking key that is already enabled for this same baker,
-/// normally its active consensus key. `secret_key_files` has the values of `--secret-key-file`.
+/// `predecessors` are the baking keys that are already enabled for this same baker, and
+/// `secret_key_files` has the values of `--secret-key-file`.
 pub(super) async fn infer(
     machine: &Machine,
     reports: &KeyReports,
     baker: &Baker,
-    predecessor: Option<&Policy>,
+    predecessors: &[PublicKeyHash],
     secret_key_files: &[PathBuf],
     prompt: Prompt,
 ) -> Result<Vec<PublicKey>> {
-    // A threshold key signs only for the bakers that the nodes were told to trust. One such
-    // key decides for all of `baker.keys`, because they must accept the same authorized key.
-    if let Some(key) = baker.keys.iter().find(|key| reports.has_share(key.hash)) {
-        return Ok(reports.share_authorized_keys(key.hash).to_vec());
-    }
-
-    // A predecessor says exactly who bakes for this baker, even if its list is empty.
-    let inherited = match predecessor {
-        Some(policy) => Contribution::Keys(policy.authorized_keys.clone()),
-        None => other_bakers::inherit(reports, baker, prompt)?,
+    // The baker's own keys say who bakes for it, so another baker's list is no guide then.
+    let inherited = if predecessors.is_empty() {
+        other_bakers::inherit(reports, baker, prompt)?
+    } else {
+        Contribution::Keys(inherited(predecessors, reports).unwrap_or_default())
     };
     let adopted = old_signer::adopt(baker, secret_key_files, prompt)?;
 
@@ -84,22 +75,21 @@ pub(super) async fn infer(
     // A key may have been disabled because its baker was compromised, so we can't inherit from
     // it. But ignoring it could lock an honest baker out, or turn authentication off.
     let retired = other_bakers::retired_keys(reports).find(|key| !keys.contains(key));
-    if let Some(retired) = retired.filter(|_| predecessor.is_none()) {
+    let baking_keys = [baker.hashes(), vec![baker.address]].concat();
+    if let Some(retired) = retired.filter(|_| predecessors.is_empty()) {
         let doubt = format!(
             "{retired} is authorized only for a disabled key, so new keys do not inherit it. Use \
              it again only if you still trust its baker host."
         );
         raise_doubt(&doubt, prompt)?;
-        keys.extend(ask(baker).await?);
-    } else if keys.is_empty() {
-        // After the cluster's first baking key, we don't propose authentication on our own, because
-        // turning it on would lock out the bakers that have no authorized key.
-        let is_first_key = reports.keys.iter().all(|key| key.enrolled.is_none());
-        if was_declined || (is_first_key && prompt.is_attended()) {
-            match offer_local_wallet(machine, prompt).await? {
-                Some(key) => keys.push(key),
-                None => keys.extend(ask(baker).await?),
-            }
+        keys.extend(ask(&baking_keys).await?);
+    } else if keys.is_empty() && (was_declined || must_choose(machine, reports, prompt).await?) {
+        if !prompt.is_attended() {
+            return Err(omission_error(&baker.hashes(), Syntax::Options));
+        }
+        match offer_local_wallet(machine, prompt).await? {
+            Some(key) => keys.push(key),
+            None => keys.extend(ask(&baking_keys).await?),
         }
     }
 
@@ -108,44 +98,26 @@ pub(super) async fn infer(
     Ok(keys)
 }
 
+/// A terminal proposes authentication for a cluster's first key, even if it isn't needed yet.
+async fn must_choose(machine: &Machine, reports: &KeyReports, prompt: Prompt) -> Result<bool> {
+    let is_first_key = reports.keys.iter().all(|key| key.enrolled.is_none());
+    if is_first_key && prompt.is_attended() {
+        return Ok(true);
+    }
+    are_needed(&machine.admin_client()?).await
+}
+
 /// Says who will be able to request signatures.
-///
-/// `is_deliberate` means that the operator has passed `--authorized-key`, perhaps as `none`, or is
-/// at the terminal to read this. Otherwise, a script may be leaving authentication off by accident,
-/// so an empty list gets a prominent warning.
-pub(super) fn show(keys: &[PublicKey], is_deliberate: bool) {
+pub(super) fn show(keys: &[PublicKey]) {
     if !keys.is_empty() {
         // The operator pasted the public key, but other screens show its hash.
         let names = join_with_and(keys.iter().map(|key| format!("{key} ({})", key.hash())));
         output::paragraph(&format!("Only {names} can request signatures."));
-    } else if is_deliberate {
-        output::paragraph(UNAUTHENTICATED);
     } else {
-        // This can't be an error, because scripts for earlier versions don't pass the option.
-        output::danger(&format!(
-            "{UNAUTHENTICATED} See `--authorized-key`, and {}.",
-            manual::section("signing-policies", "Request authentication")
-        ));
+        output::paragraph(
+            "Request authentication is off: anyone who can reach a node can request signatures.",
+        );
     }
-}
-
-/// Explains why the operator is about to be asked. A script fails instead, because `--yes` doesn't
-/// say who should have access.
-fn raise_doubt(doubt: &str, prompt: Prompt) -> Result<()> {
-    if !prompt.is_attended() {
-        return Err(ExitError::new(
-            Exit::Config,
-            format!(
-                "no key was enrolled.\n\
-                 {doubt}\n\
-                 To choose who can request signatures, add --authorized-key PUBLIC_KEY. To get \
-                 that key, run `quorate connect --request-key` on the baker host."
-            ),
-        ));
-    }
-
-    output::paragraph(&format!("\n{doubt}"));
-    Ok(())
 }
 
 /// Spares the operator a second terminal if this node is also the baker host.
@@ -173,40 +145,4 @@ async fn offer_local_wallet(machine: &Machine, prompt: Prompt) -> Result<Option<
     connect::authorized_key::obtain(client, prompt)
         .await
         .map(Some)
-}
-
-/// Asks for a public key. The pair is created on the baker host, so that no node sees its secret.
-async fn ask(baker: &Baker) -> Result<Option<PublicKey>> {
-    next_steps::show_command(
-        "\nTo keep anyone else from requesting signatures, your baker authenticates with an \
-         authorized key. Install Quorate on the baker host, and create one there:",
-        "quorate connect --request-key",
-    );
-
-    prompt::ask(
-        "\nAuthorized key (edpk...)",
-        None,
-        "--authorized-key PUBLIC_KEY",
-        async |text| parse_answer(text, baker),
-    )
-    .await
-}
-
-/// Returns `None` if the operator declines authentication. A baking key or the manager key is
-/// refused, because an authorized key's secret has to be on the baker host.
-fn parse_answer(text: &str, baker: &Baker) -> Result<Option<PublicKey>> {
-    let key = parse::list_item::<PublicKey>(text).map_err(|error| {
-        ExitError::failed(format!(
-            "{error}.\nPaste the key that the command printed, or type none to skip authentication."
-        ))
-    })?;
-
-    if let Some(hash) = key.as_ref().map(PublicKey::hash)
-        && (hash == baker.address || baker.hashes().contains(&hash))
-    {
-        return Err(ExitError::failed(format!(
-            "{hash} is one of your baking keys.\nCreate a separate key for authentication."
-        )));
-    }
-    Ok(key)
 }

@@ -10,10 +10,12 @@ use std::slice;
 use std::time::Duration;
 
 use node::admin::KeyReports;
+use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
+use rules::policy::can_bake_safely;
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
-use status::{DelegateKey, manual};
+use status::{DelegateKey, Status, manual};
 use tezos::{OperationName, PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -25,7 +27,8 @@ use crate::local::machine::Machine;
 use crate::local::octez::Survey;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::stopping::stop_instruction;
-use crate::operations::key::observation_period::first_level;
+use crate::operations::key::defaults::tz3::{self, DefaultKinds};
+use crate::operations::key::observation_period::{first_level, require_monitor};
 use crate::operations::key::parse::KeyRef;
 use crate::operations::next_steps;
 use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
@@ -52,9 +55,9 @@ pub(crate) struct PendingEnrollment<'a> {
     baker: Baker,
     /// Whether the keys have yet to be registered, and so won't sign for days.
     has_new_keys: bool,
-    /// The policies of this baker's keys that are already enabled, which the new keys inherit from.
-    /// Consensus keys come before companion keys, and active ones before pending ones.
-    predecessors: Vec<Policy>,
+    /// All of the baker's keys on the chain. Consensus keys come before companion keys, and active
+    /// ones before pending ones.
+    registered: Vec<DelegateKey>,
     authorized_keys: Vec<PublicKey>,
     preflight: Preflight,
     prompt: Prompt,
@@ -69,13 +72,7 @@ impl<'a> PendingEnrollment<'a> {
         prompt: Prompt,
     ) -> Result<Self> {
         let reports = machine.admin_client()?.keys().await?;
-        let predecessors = baker
-            .keys
-            .iter()
-            .filter_map(|key| reports.enrolled(key.hash))
-            .filter(|key| key.enabled)
-            .map(|key| key.policy.clone())
-            .collect();
+        let registered = baker.keys.clone();
         baker
             .keys
             .retain(|key| reports.enrolled(key.hash).is_none());
@@ -87,7 +84,7 @@ impl<'a> PendingEnrollment<'a> {
             octez_node,
             baker,
             has_new_keys: false,
-            predecessors,
+            registered,
             authorized_keys: Vec::new(),
             preflight,
             prompt,
@@ -106,9 +103,13 @@ impl<'a> PendingEnrollment<'a> {
         self.baker.hashes()
     }
 
-    /// Obtains the secret keys, after checking that no other cluster is using them.
+    /// Obtains the secret keys, after checking that they can be enrolled.
     pub(super) async fn store_keys(&mut self, sources: &KeySources) -> Result<()> {
         self.preflight.check_other_clusters(&self.hashes()).await?;
+        if !self.baker.keys.is_empty() {
+            require_monitor(&self.machine.config()?, self.octez_node.chain())?;
+        }
+        self.check_kinds().await?;
         if sources.signer.is_none() {
             self.warn_about_manager_key().await?;
         }
@@ -121,6 +122,31 @@ impl<'a> PendingEnrollment<'a> {
                 self.prompt,
             )
             .await
+    }
+
+    async fn check_kinds(&self) -> Result<()> {
+        let status = self.machine.admin_client()?.status().await?;
+        check_can_import(&self.baker.keys, &self.registered, &status)?;
+
+        for key in self.baker.keys.iter().filter(|key| self.omits_blocks(key)) {
+            output::warning(&tz3::explain_missing_blocks(key.hash));
+        }
+        Ok(())
+    }
+
+    fn omits_blocks(&self, key: &DelegateKey) -> bool {
+        tz3::default_kinds(key.hash, key.role, &self.registered) == DefaultKinds::WithoutBlocks
+    }
+
+    /// Returns the baker's keys that are already enabled, which the new keys inherit from.
+    fn predecessors<'r>(
+        &self,
+        reports: &'r KeyReports,
+    ) -> impl Iterator<Item = (PublicKeyHash, &'r Policy)> {
+        self.registered.iter().filter_map(|key| {
+            let enrolled = reports.enrolled(key.hash).filter(|key| key.enabled)?;
+            Some((key.hash, &enrolled.policy))
+        })
     }
 
     async fn warn_about_manager_key(&self) -> Result<()> {
@@ -145,23 +171,31 @@ impl<'a> PendingEnrollment<'a> {
         secret_key_files: &[PathBuf],
     ) -> Result<()> {
         let reports = self.machine.admin_client()?.keys().await?;
-        self.authorized_keys = if given.is_empty() {
-            let predecessor = self.predecessors.first();
-            authorized_keys::infer(
-                self.machine,
-                &reports,
-                &self.baker,
-                predecessor,
-                secret_key_files,
-                self.prompt,
-            )
-            .await?
-        } else {
-            given.iter().flatten().cloned().collect()
-        };
+        let named: Vec<_> = given.iter().flatten().cloned().collect();
+        let threshold_key = self
+            .hashes()
+            .into_iter()
+            .find(|key| reports.has_share(*key));
 
-        let is_deliberate = self.prompt.is_attended() || !given.is_empty();
-        authorized_keys::show(&self.authorized_keys, is_deliberate);
+        self.authorized_keys = match threshold_key {
+            // One such key decides for all of them, because they must accept the same authorized key.
+            Some(key) if named.is_empty() => reports.share_authorized_keys(key).to_vec(),
+            None if given.is_empty() => {
+                let predecessors =
+                    Vec::from_iter(self.predecessors(&reports).map(|(hash, _)| hash));
+                authorized_keys::infer(
+                    self.machine,
+                    &reports,
+                    &self.baker,
+                    &predecessors,
+                    secret_key_files,
+                    self.prompt,
+                )
+                .await?
+            }
+            Some(_) | None => named,
+        };
+        authorized_keys::show(&self.authorized_keys);
         Ok(())
     }
 
@@ -186,7 +220,7 @@ impl<'a> PendingEnrollment<'a> {
         let commands = self.stop_commands().await?;
         output::paragraph("\nNow stop your baker, and then permanently disable the old signer.");
         if commands.is_empty() {
-            next_steps::show_command(
+            output::command(
                 "For instructions, run this on their host:",
                 "quorate connect --show",
             );
@@ -277,11 +311,13 @@ impl<'a> PendingEnrollment<'a> {
         // The roles must match, so that a manager key's right to move funds never passes to a
         // consensus key.
         let predecessor = self
-            .predecessors
-            .iter()
-            .find(|predecessor| predecessor.role == key.role);
-        if let Some(predecessor) = predecessor {
-            policy.kinds = Some(predecessor.kinds.clone());
+            .predecessors(reports)
+            .find(|(_, predecessor)| predecessor.role == key.role);
+        if let Some((hash, predecessor)) = predecessor {
+            // A tz3 key may lack blocks only because of its curve, and its successor must bake them.
+            if can_bake_safely(hash) {
+                policy.kinds = Some(predecessor.kinds.clone());
+            }
             // `deterministic` isn't inherited, because it is safe only for some keystores. A
             // threshold key has no use for `recorded`, because its signatures never vary.
             if predecessor.signatures == SignatureMode::Recorded && !reports.has_share(key.hash) {
@@ -295,9 +331,10 @@ impl<'a> PendingEnrollment<'a> {
             }
         }
 
-        if !self.authorized_keys.is_empty() {
-            policy.authorized_keys = Some(self.authorized_keys.clone());
+        if self.omits_blocks(key) {
+            policy.kinds = Some(tz3::VOTES.into());
         }
+        policy.authorized_keys = Some(self.authorized_keys.clone());
         keys_file::add_defaults(&mut policy, key.hash, reports);
         policy
     }
@@ -348,4 +385,39 @@ impl<'a> PendingEnrollment<'a> {
             .collect();
         Ok(commands.into_iter().map(|(_, command)| command).collect())
     }
+}
+
+/// Refuses to import a tz3 key that would bake, because the guided commands can't name its kinds.
+/// `registered` has all of the baker's keys.
+pub(crate) fn check_can_import(
+    keys: &[DelegateKey],
+    registered: &[DelegateKey],
+    status: &Status,
+) -> Result<()> {
+    let would_bake = |key: &&DelegateKey| {
+        tz3::default_kinds(key.hash, key.role, registered) == DefaultKinds::MustBeNamed
+    };
+    let Some(DelegateKey { hash, role, .. }) = keys.iter().find(would_bake) else {
+        return Ok(());
+    };
+
+    let role = if *role == KeyRole::Baker {
+        "baker"
+    } else {
+        "consensus"
+    };
+    let commands = format!(
+        "run:\n\n    \
+         quorate key import\n    \
+         quorate key enroll {hash} --role {role} {} --operation failing_noop --authorized-key PUBLIC_KEY\n    \
+         quorate key send",
+        tz3::EVERY_KIND
+    );
+    let mut message = tz3::refusal(*hash, &commands);
+    if status.me.is_none() {
+        message.push_str(
+            "\n\nFor either of these, first create the cluster with `quorate setup --no-key`.",
+        );
+    }
+    Err(ExitError::new(Exit::Config, message))
 }

@@ -10,6 +10,7 @@ use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use raft_store::disk;
+use rules::policy::can_bake_safely;
 use rules::state::KeyRole;
 use serde_json::json;
 use status::phrasing::join_with_and;
@@ -19,13 +20,14 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
 use super::register::{self, ROLES};
-use super::{add, chain, offline_copy, secrets, send};
+use super::{add, chain, secrets, send};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::user;
 use crate::operations::key::chosen_password::{self, Purpose};
 use crate::operations::key::passwords::Passwords;
 use crate::operations::key::secret_input::SecretInput;
+use crate::operations::offline_copy;
 use crate::ui::{Prompt, output, prompt};
 
 /// Where the new keys are, and whose keys they replace.
@@ -63,11 +65,13 @@ impl Rotate {
     pub(crate) async fn run(mut self, machine: &Machine) -> Result<()> {
         add::require_cluster(machine).await?;
         if self.generate
-            && self.prompt.is_attended()
             && let Err(error) = offline_copy::check_is_durable(&self.wallet)
         {
+            if !self.prompt.is_attended() {
+                return Err(error);
+            }
             prompt::remark(&error.message);
-            self.wallet = offline_copy::ask_for_directory().await?;
+            self.wallet = offline_copy::ask_for_directory(offline_copy::check_is_durable).await?;
         }
 
         let octez_node = chain::choose_octez_node(machine, self.octez_node.as_deref()).await?;
@@ -290,7 +294,7 @@ fn objection_to_key(
         return Some("is already in use. To move it into Quorate, run `quorate key add`");
     }
 
-    if key.hash.curve() == Curve::P256 {
+    if !can_bake_safely(key.hash) {
         return Some("is a tz3 key, and baking with one puts you at risk of slashing");
     }
     if key.role == KeyRole::Companion && key.hash.curve() != Curve::Bls12_381 {

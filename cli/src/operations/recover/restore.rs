@@ -22,6 +22,7 @@ use super::threshold;
 use crate::Result;
 use crate::activation::Clearance;
 use crate::local::AdminClient;
+use crate::operations::key::observation_period::why_unmonitored;
 use crate::recovery::{FirstLevels, OldCluster};
 use crate::ui::{Progress, Text, output};
 
@@ -64,6 +65,15 @@ pub(super) async fn restore(
     commands.extend(remaining);
 
     clearance.commit(node, commands).await?;
+    for reason in first_levels
+        .heads
+        .keys()
+        .filter_map(|chain| why_unmonitored(config, *chain))
+    {
+        output::warning(&format!(
+            "nobody is watching for other signers before the keys start signing: {reason}"
+        ));
+    }
     // The names only improve messages, so they must not hold up a recovery.
     node.name_old_nodes(&old.names).await.ok();
     Ok(keys

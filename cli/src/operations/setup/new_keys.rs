@@ -3,6 +3,8 @@
 //! This is a key rotation whose steps are spread over the setup. The keys are enrolled before the
 //! other nodes join, and the commands that register them come last.
 
+use std::path::Path;
+
 use node::admin::KeyReports;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
@@ -13,9 +15,10 @@ use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
+use crate::operations::onboarding::enrollment::check_can_import;
+use crate::operations::onboarding::register;
 use crate::operations::onboarding::rotate::Rotate;
-use crate::operations::onboarding::{offline_copy, register};
-use crate::operations::{next_steps, with_progress};
+use crate::operations::{next_steps, offline_copy, with_progress};
 use crate::ui::{output, prompt};
 
 const ROUTES: &str = "
@@ -54,7 +57,7 @@ pub(super) async fn is_chosen(
     output::paragraph(ROUTES);
     let parse = async |answer: &str| match answer.to_lowercase().as_str() {
         "new" => Ok(true),
-        "import" => Ok(false),
+        "import" => check_can_import(&baker.keys, &baker.keys, status).map(|()| false),
         _ => Err(ExitError::failed("Type new or import.")),
     };
     prompt::ask("Which way?", Some("new".to_owned()), "--no-key", parse).await
@@ -70,10 +73,17 @@ pub(super) async fn enroll(
         "\nBackups contain no keys, so Quorate saves an encrypted copy of the new ones for you to \
          keep offline. Choose a directory on removable storage, such as /media/usb/new-keys.",
     );
-    let wallet = offline_copy::ask_for_directory().await?;
-
     // An interrupted run may have saved the keys already.
-    let has_keys = wallet.join("secret_keys").exists();
+    let contains_keys = |dir: &Path| dir.join("secret_keys").exists();
+    let wallet = offline_copy::ask_for_directory(|dir| {
+        if contains_keys(dir) {
+            return Ok(());
+        }
+        offline_copy::check_is_durable(dir)
+    })
+    .await?;
+
+    let has_keys = contains_keys(&wallet);
     if has_keys {
         check_is_resuming(machine, &baker).await?;
         output::danger(&format!(

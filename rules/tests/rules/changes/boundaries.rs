@@ -6,7 +6,7 @@ use rules::change::{
     first_open_level, handover, rehearse, review,
 };
 use rules::command::{Advance, Edit, Enrollment, OperatorCommand};
-use rules::state::Chains;
+use rules::state::{Chains, State};
 use tezos::Kind;
 
 use super::examples::{cluster_on, effect_of_edit};
@@ -18,6 +18,7 @@ use crate::requests::{
 pub(super) fn chain_at(head: u32, attested: Option<u32>) -> Evidence {
     let view = ChainView {
         head: Head::Current(level(head)),
+        has_recent_blocks: true,
         attested: attested
             .map(|at| (hash(), level_round(at, 0)))
             .into_iter()
@@ -26,6 +27,7 @@ pub(super) fn chain_at(head: u32, attested: Option<u32>) -> Evidence {
     };
     Evidence {
         chains: [(CHAIN, view)].into(),
+        monitored_chain: Some(CHAIN),
         stops: [(hash(), disabled_by(Stop::Operator))].into(),
         ..Evidence::default()
     }
@@ -120,6 +122,62 @@ fn a_stopped_key_resumes_on_purpose_despite_its_own_last_attestation_r49() {
         [Objection::StoppedByOperator]
     );
     assert_eq!(review(&effect, intent(Resume::OnPurpose), &evidence), []);
+}
+
+fn enrolling_from(first_level: u32) -> Effect {
+    let enrollment = enrollment_with(|policy| policy.chains = listed(&[(CHAIN, first_level)]));
+    let command = OperatorCommand::Enroll(Box::new(enrollment));
+    rehearse(&State::default(), &[command]).unwrap().remove(0)
+}
+
+#[test]
+fn a_key_needs_a_watched_period_or_ten_quiet_levels_r49() {
+    let still_attesting = Objection::StillAttesting {
+        chain: CHAIN,
+        level: level(100),
+    };
+
+    for (first_level, head, monitored_chain, expected) in [
+        (112, 110, Some(CHAIN), Some(still_attesting)),
+        (112, 111, Some(CHAIN), None),
+        (127, 101, Some(CHAIN), Some(still_attesting)),
+        (128, 101, Some(CHAIN), None),
+        (131, 101, None, Some(still_attesting)),
+    ] {
+        let evidence = Evidence {
+            monitored_chain,
+            ..chain_at(head, Some(100))
+        };
+        let objections = review(
+            &enrolling_from(first_level),
+            intent(Resume::Never),
+            &evidence,
+        );
+        assert_eq!(objections, Vec::from_iter(expected), "{first_level} {head}");
+    }
+}
+
+#[test]
+fn unread_blocks_are_not_quiet_except_in_a_recovery_r49() {
+    let mut evidence = chain_at(111, None);
+    evidence.chains.get_mut(&CHAIN).unwrap().has_recent_blocks = false;
+    let objections = |first_level, is_recovery, evidence: &Evidence| {
+        let intent = Intent {
+            is_recovery,
+            ..intent(Resume::Never)
+        };
+        review(&enrolling_from(first_level), intent, evidence)
+    };
+    let unreadable = [Objection::ChainUnreadable { chain: CHAIN }];
+
+    assert_eq!(objections(112, false, &evidence), unreadable);
+    assert_eq!(objections(141, false, &evidence), []);
+    assert_eq!(objections(112, true, &evidence), []);
+
+    evidence.chains.insert(CHAIN, ChainView::default());
+    assert_eq!(objections(141, false, &evidence), unreadable);
+    // Without any octez-node, the operator's first level is an explicit choice.
+    assert_eq!(objections(112, false, &Evidence::default()), []);
 }
 
 #[test]

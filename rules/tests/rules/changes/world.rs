@@ -316,6 +316,7 @@ impl World {
         let mut view = ChainView::default();
         if self.has_octez_node {
             view.head = Head::Current(level(self.head));
+            view.has_recent_blocks = true;
             view.handed_over.insert(key, level(self.other_signed));
         }
         if let Some(attested) = self.visible_attestation() {
@@ -324,6 +325,7 @@ impl World {
 
         Evidence {
             chains: [(CHAIN, view)].into(),
+            monitored_chain: Some(CHAIN),
             stops: [(key, self.record.clone())].into(),
             claimed_elsewhere: self.is_claimed.then_some(key).into_iter().collect(),
         }

@@ -13,9 +13,8 @@ use tokio::time::{Instant, sleep};
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::{Machine, POLL_INTERVAL};
-use crate::operations::next_steps;
 use crate::recovery::backups;
-use crate::ui::{Progress, prompt};
+use crate::ui::{Progress, output, prompt};
 
 /// How long new nodes can take to become members and receive their keys.
 pub(crate) const ADD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -111,7 +110,7 @@ fn show_firewall_hint(invitation: &Invitation) {
         .iter()
         .map(|new_node| peer_firewall_rule(&new_node.member.address))
         .collect();
-    next_steps::show_command(
+    output::command(
         "This is taking longer than usual. If your nodes have firewalls, run on each:",
         &rules.join("\n"),
     );

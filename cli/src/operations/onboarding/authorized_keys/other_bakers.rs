@@ -11,7 +11,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use super::{Contribution, raise_doubt};
 use crate::Result;
 use crate::operations::onboarding::baker::Baker;
-use crate::ui::{Prompt, output};
+use crate::ui::Prompt;
 
 pub(super) fn inherit(reports: &KeyReports, baker: &Baker, prompt: Prompt) -> Result<Contribution> {
     let mut enabled = enabled_policies(reports);
@@ -34,22 +34,13 @@ pub(super) fn inherit(reports: &KeyReports, baker: &Baker, prompt: Prompt) -> Re
     }
 
     let names = join_with_and(&policy.authorized_keys);
-    if prompt.is_attended() {
-        let question = format!(
-            "\nThe host that bakes with {first} authenticates with {names}.\n\
-             Does that same host bake for {address}?"
-        );
-        if !prompt.ask_yes_no(&question)? {
-            return Ok(Contribution::Declined);
-        }
-    } else {
-        // This can't be an error, because scripts for earlier versions don't pass the option.
-        output::danger(&format!(
-            "the host that bakes with {first} will also be able to request signatures for \
-             {address}, because the new keys inherit {names}. If this baker has its own host, pass \
-             `--authorized-key`, or correct each new key afterward with `quorate key edit KEY \
-             --authorized-key PUBLIC_KEY`."
-        ));
+    let doubt = format!(
+        "The host that bakes with {first} authenticates with {names}, but {address} may have its \
+         own host."
+    );
+    raise_doubt(&doubt, prompt)?;
+    if !prompt.ask_yes_no(&format!("Does that same host bake for {address}?"))? {
+        return Ok(Contribution::Declined);
     }
     Ok(Contribution::Keys(policy.authorized_keys.clone()))
 }

@@ -1,9 +1,9 @@
-//! Chooses the directory for the operator's copy of new keys, which must outlast the nodes.
+//! Chooses the directory for the operator's copy of secret keys, which must outlast the nodes.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
 
-use node::exit::ExitError;
+use node::exit::{Exit, ExitError};
 use node::input::expand_path_argument;
 use raft_store::disk::{self, durability};
 
@@ -11,15 +11,15 @@ use crate::Result;
 use crate::local::user;
 use crate::ui::{output, prompt};
 
-/// Asks until the answer is a usable directory, and creates it.
-pub(crate) async fn ask_for_directory() -> Result<PathBuf> {
+/// Asks until the answer is a directory that passes `check`, and creates it.
+pub(super) async fn ask_for_directory(check: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
     prompt::ask("Directory for the copy", None, "--no-key", async |text| {
         let dir = expand_path_argument(text).map_err(ExitError::failed)?;
         user::check_links(&dir)?;
         if !dir.is_absolute() || dir.is_file() {
             return Err(ExitError::failed("Type the full path of a directory."));
         }
-        check_is_durable(&dir)?;
+        check(&dir)?;
 
         disk::create_dir(&dir)?;
         Ok(dir)
@@ -27,29 +27,31 @@ pub(crate) async fn ask_for_directory() -> Result<PathBuf> {
     .await
 }
 
-/// Refuses storage that is known to lose files, unless an earlier run has saved the keys there.
+/// Refuses storage that is known to lose files.
 pub(super) fn check_is_durable(dir: &Path) -> Result<()> {
     match durability::check(dir) {
-        Err(risk) if risk.is_certain && !dir.join("secret_keys").exists() => {
-            Err(ExitError::failed(format!(
+        Err(risk) if risk.is_certain => Err(ExitError::new(
+            Exit::Config,
+            format!(
                 "A copy in {} may not survive a reboot, because {}. Choose removable storage, or \
                  a directory on this machine's disk from which you then move the copy.",
                 dir.display(),
                 risk.reason
-            )))
-        }
+            ),
+        )),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-/// Warns if a copy in `dir` could be lost in a reboot, or together with this node.
+/// Warns if a copy in `dir` could be lost together with this node, or if we can't tell that it would
+/// survive a reboot.
 pub(super) fn warn_if_at_risk(dir: &Path, data_dir: &Path) {
     let risk = durability::check(dir).err();
     let own_devices = [data_dir, Path::new("/")].map(device_of);
     let is_on_own_disk = device_of(dir).is_some_and(|device| own_devices.contains(&Some(device)));
 
     // On the node's own disk, a mere doubt adds nothing to the second warning.
-    if let Some(risk) = risk.filter(|risk| risk.is_certain || !is_on_own_disk) {
+    if let Some(risk) = risk.filter(|_| !is_on_own_disk) {
         output::danger(&format!(
             "the copy of the keys in {} may not survive a reboot, because {}. Make sure that you \
              have it on offline storage before you register the keys.",
