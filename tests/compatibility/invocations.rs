@@ -59,6 +59,12 @@ fn risky_invocations_warn_and_a_signer_with_our_key_fails_the_check() {
 
 #[test]
 #[ignore = "needs Node.js and user namespaces"]
+fn an_omitted_option_is_never_the_dangerous_choice_r54() {
+    run_on_current_build("compatibility/invocations/defaults.sh");
+}
+
+#[test]
+#[ignore = "needs Node.js and user namespaces"]
 fn check_and_setup_advise_reinstalling_the_version_that_wrote_the_data() {
     run_on_current_build("compatibility/invocations/newer-data.sh");
 }

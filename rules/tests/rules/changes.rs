@@ -35,8 +35,9 @@ fn starting_points() -> Vec<World> {
     };
 
     let empty = play(&World::new(), &[Step::Event(Event::OtherSigns)]);
+    let quiet = play(&empty, &[Step::Event(Event::Wait(10))]);
     let migrate = Step::Command(Command::Migrate(empty.other_signed));
-    let signing = play(&empty, &[migrate, Step::Event(Event::Sign)]);
+    let signing = play(&quiet, &[migrate, Step::Event(Event::Sign)]);
     let stopped = play(
         &signing,
         &[Event::OtherSigns, Event::Detect].map(Step::Event),
@@ -93,7 +94,8 @@ fn the_search_fails_without_any_one_rule_r49() {
     assert_needed!(StoppedForUnknownReason, StopLifted);
     assert_needed!(UnconfirmedHandover, StopLifted);
     assert_needed!(UnfinishedRecovery, StopLifted);
-    assert_needed!(StillAttesting, StopLifted);
+    assert_needed!(StillAttesting, StartedBesideSigner);
+    assert_needed!(ChainUnreadable, StartedUnchecked);
     assert_needed!(StillClaimed, StopLifted);
     assert_needed!(SignedElsewhere, OpenedSignedLevel);
     assert_needed!(LoweredIntoPast, LoweredIntoPast);

@@ -13,6 +13,8 @@ use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
 pub(crate) const HEAD: u32 = 15_300_910;
 
+const AUTHORIZED_KEY: &str = "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9";
+
 pub(crate) fn level(number: u32) -> Level {
     Level::new(number).unwrap()
 }
@@ -33,7 +35,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         operations: [].into(),
         ballots: [].into(),
         chains: Chains::Listed([(ChainId::MAINNET, level(1))].into()),
-        authorized_keys: Vec::new(),
+        authorized_keys: vec![AUTHORIZED_KEY.parse().unwrap()],
     };
     KeyFacts {
         hash,

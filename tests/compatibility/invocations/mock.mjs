@@ -1,4 +1,6 @@
 // Mocks for harness.sh: `octez-node PORT BAKER` serves an idle chain, and `serve PORT KEY` a Signatory with one key.
+// To add another baker, write its consensus key to the file `consensus-key-of-BAKER`.
+import { existsSync, readFileSync } from "node:fs";
 import { createServer } from "node:http";
 
 const [role, port, key] = process.argv.slice(2);
@@ -8,7 +10,12 @@ function octezNode(path) {
     return { chain_id: "NetXdQprcVkpaWU", level: 1000, timestamp: new Date().toISOString().replace(/\.\d+/, "") };
   }
   if (path.endsWith("/is_bootstrapped")) return { bootstrapped: true, sync_state: "synced" };
-  if (path.endsWith(`/${key}/consensus_key`)) return { active: { pkh: key } };
+  if (path.endsWith("/consensus_key")) {
+    const baker = path.split("/").at(-2);
+    const file = `consensus-key-of-${baker}`;
+    if (existsSync(file)) return { active: { pkh: readFileSync(file, "utf8").trim() } };
+    if (baker === key) return { active: { pkh: key } };
+  }
   if (path.endsWith("/pending_operations")) return { validated: [] };
   if (path.endsWith("/operations/0")) return [];
   return null;

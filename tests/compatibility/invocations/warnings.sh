@@ -1,5 +1,5 @@
 #!/bin/bash
-# Risky invocations that succeed for compatibility must still print a warning. Unlike the scripts in tests/invocations, this one checks
+# Doubtful invocations that succeed must print a warning. Unlike the scripts in tests/invocations, this one checks
 # messages, so it changes along with them.
 
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx

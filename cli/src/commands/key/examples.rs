@@ -31,7 +31,7 @@ Examples:
 
   # Continue from the watermarks of a stopped octez-signer
   quorate key enroll tz1... --watermarks octez:~/.tezos-signer \\
-    --authorized-keys-file ~/.tezos-signer/authorized_keys";
+    --authorized-key edpk...";
 
 pub(super) const EDIT: &str = "\
 Examples:

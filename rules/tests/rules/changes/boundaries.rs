@@ -245,6 +245,7 @@ fn a_level_in_a_stop_record_is_refused_unless_the_chain_disproves_it_r49() {
                 CHAIN,
                 ChainView {
                     head,
+                    has_recent_blocks: true,
                     ..ChainView::default()
                 },
             )]

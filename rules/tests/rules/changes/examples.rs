@@ -92,6 +92,7 @@ fn watermarks_from_before_an_unused_keys_enrollment_are_not_newer_r49() {
 fn closing_only_attestations_does_not_cover_another_signers_levels_r49() {
     let view = ChainView {
         head: Head::Current(level(151)),
+        has_recent_blocks: true,
         attested: [(hash(), level_round(150, 0))].into(),
         ..ChainView::default()
     };

@@ -13,6 +13,10 @@ pub(super) enum Violation {
     WrongStop,
     OpenedWithoutPreflight,
     OpenedSignedLevel,
+    /// The key can sign at once, although another signer has just attested.
+    StartedBesideSigner,
+    /// The key can sign at once, although nobody could look for another signer.
+    StartedUnchecked,
     StopLifted,
     LoweredIntoPast,
     ClosedFarAhead,
@@ -83,9 +87,18 @@ fn check_opened_levels(before: &World, command: Command, after: &World) -> Resul
         return Err(Violation::OpenedWithoutPreflight);
     }
 
-    let known = [before.visible_attestation(), before.detected];
+    let known = [before.known_attestation(), before.detected];
     if known.into_iter().flatten().any(is_opened) {
         return Err(Violation::OpenedSignedLevel);
+    }
+
+    if is_opened(before.head + 1) {
+        if !before.has_octez_node {
+            return Err(Violation::StartedUnchecked);
+        }
+        if before.visible_attestation() > Some(highest_watermark(before)) {
+            return Err(Violation::StartedBesideSigner);
+        }
     }
 
     // A first level that Quorate has chosen must also skip what that signer is attesting now.
@@ -158,17 +171,18 @@ fn must_be_accepted(world: &World, command: Command) -> bool {
     let has_final_watermarks = command == Command::Migrate(world.other_signed);
 
     match (command, world.stop) {
-        // A gapless migration.
-        _ if world.key().is_none() => has_final_watermarks,
+        (Command::Disable, _) if world.key().is_some() => true,
+        _ if !world.has_octez_node => false,
+        // A migration from a signer that has stopped.
+        _ if world.key().is_none() => has_final_watermarks && world.visible_attestation().is_none(),
         (Command::Enable, _) if world.key().unwrap().is_placeholder() => false,
-        (Command::Enable | Command::Disable, _) => true,
+        (Command::Enable, _) => true,
         // The key wouldn't be able to sign anyway.
         _ if is_mistyped => false,
         (Command::Apply { enabled: true }, Some((Stop::KeysFile, _))) => true,
         // A handover, unless the operator has closed the other signer's levels beforehand.
         (Command::Migrate(level), Some((Stop::Operator, stopped_at))) => {
             has_final_watermarks
-                && world.has_octez_node
                 && level > stopped_at
                 && level > highest_watermark(world)
                 && first_level(world) <= Some(stopped_at + 30)

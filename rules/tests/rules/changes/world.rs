@@ -73,6 +73,13 @@ impl World {
         (self.has_octez_node && self.head <= self.other_signed + 10).then_some(self.other_signed)
     }
 
+    /// Also returns an older level, if it is among the first ten that the keys file would open.
+    pub(super) fn known_attestation(&self) -> Option<u32> {
+        let is_searched = self.has_octez_node && (START..START + 10).contains(&self.other_signed);
+        self.visible_attestation()
+            .or_else(|| is_searched.then_some(self.other_signed))
+    }
+
     /// Asks the state machine whether it would grant a new attestation for round 0 of a level.
     pub(super) fn can_attest(&self, at: u32) -> bool {
         self.key().is_some_and(|key| key.enabled) && attest(&mut self.state.clone(), at, 2)
@@ -209,6 +216,7 @@ impl World {
         let intent = Intent {
             has_passed_preflight: enabled,
             allows_far_ahead: enabled,
+            is_recovery: true,
             ..Intent::default()
         };
         let commands = recovered.commands(None);
@@ -319,7 +327,7 @@ impl World {
             view.has_recent_blocks = true;
             view.handed_over.insert(key, level(self.other_signed));
         }
-        if let Some(attested) = self.visible_attestation() {
+        if let Some(attested) = self.known_attestation() {
             view.attested.insert(key, level_round(attested, 0));
         }
 
