@@ -14,7 +14,7 @@ pub const REINSTALL_ADVICE: &str =
 pub fn explain_unsupported_version(version: &str) -> String {
     format!(
         "runs Quorate {version}, which is too old to run beside {}; install the new version on \
-         every node, stop them all, and start them again",
+         every node, then stop all that run the old one, and start them again",
         Version::current()
     )
 }

@@ -100,7 +100,8 @@ impl Status {
         }
 
         let diagnosis = format!("This node {}", explain_unsupported_version(&self.version));
-        let problem = Problem::new(Code::OtherVersion, Severity::Soon, diagnosis);
+        let problem = Problem::new(Code::OtherVersion, Severity::Soon, diagnosis)
+            .with_fix("Until then, this report may lack some of the node's problems.");
         self.signing.include(&problem);
         self.warnings.push(problem.to_string());
         let position = self

@@ -267,8 +267,8 @@ impl OldNode {
              With only threshold keys or devices, this cluster cannot stop it. Erase its disk, \
              then run"
         } else {
-            "Keep it off: it can double sign unless it reaches this cluster, which then stops \
-             it permanently.\n\
+            "Keep it off, because it can double sign. If it reaches this cluster, Quorate tries to \
+             stop it permanently.\n\
              Its disk may hold the last copy of a key, so first check that you have every key \
              elsewhere.\n\
              Once its disk is erased or destroyed, or its machine has joined this cluster, run"

@@ -307,10 +307,10 @@ fn parse_error_response(body: &[u8]) -> ExitError {
     match serde_json::from_slice::<ErrorBody>(body) {
         Ok(body) => ExitError::failed(body.error),
         Err(_not_json) => ExitError::failed(format!(
-            "the node does not support this request; restart it if it is still running an earlier \
-             version: {}",
+            "the node does not support this request; if it is still running an earlier version, \
+             finish the upgrade. {}",
             String::from_utf8_lossy(body)
-        )),
+        ).trim_end()),
     }
 }
 

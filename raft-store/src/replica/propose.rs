@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 fn not_leader_message(leader: Option<NodeId>) -> String {
     match leader {
         Some(leader) => format!("this node is not the leader; node {leader} is"),
-        None => "there is no leader; check that a majority of the nodes are running".to_owned(),
+        None => "there is no leader; use another node, or check that a majority of the nodes are running".to_owned(),
     }
 }
 

@@ -136,8 +136,9 @@ fn no_quorum(facts: &Facts) -> Problem {
             join_with_and(incompatible)
         );
         return Problem::new(Code::OtherVersion, Severity::Now, diagnosis).with_fix(
-            "Stop all nodes, install the newest version on each, and start them all. No \
-                 data will be lost.",
+            "Install the newest version on every node, then stop them all, and start them again. \
+             If the others are still signing, that causes a pause, so avoid your next block. No data \
+             will be lost.",
         );
     }
 

@@ -136,7 +136,7 @@ fn a_peer_that_is_too_old_is_refused_until_it_is_upgraded_r34() {
 
     let trust = receive_from_version(&table, "0.9.9", 2, 7);
     assert!(
-        matches!(&trust, PeerTrust::Foreign(reason) if reason.contains("stop them all")),
+        matches!(&trust, PeerTrust::Foreign(reason) if reason.contains("stop all that run the old one")),
         "{trust:?}"
     );
     assert!(is_too_old() && !table.is_trusted(NodeId(2)));
