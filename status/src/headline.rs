@@ -186,7 +186,7 @@ impl Evidence<'_> {
             Code::Stopping => return warning("this node is shutting down", &problem.diagnosis),
             Code::OtherSigner => "another signer is using your key",
             Code::Rival => "another cluster has your key",
-            Code::Denounced | Code::OldNode | Code::HistoryLost => AT_RISK,
+            _ if problem.severity == Severity::Stake => AT_RISK,
             Code::Certificate | Code::Conflict => "your baker needs your attention",
             // The other nodes might have a quorum without this one.
             _ if !self.facts.has_leader() => "this node cannot sign",

@@ -12,7 +12,7 @@ use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round};
 async fn a_level_far_above_the_head_is_refused() {
     let url = start_octez_node(block_header("now"), "synced");
     let settings = format!("octez_node = \"{CHAIN}={url}\"");
-    let world = World::with(&[Curve::Ed25519], settings.leak()).await;
+    let world = World::with_later(&[Curve::Ed25519], &settings).await;
     for id in 1..=3 {
         wait_for_metric(&world, id, "quorate_chain_head_level 500").await;
     }
@@ -30,7 +30,7 @@ async fn a_level_far_above_the_head_is_refused() {
 async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
     let url = start_octez_node(block_header("now"), "unsynced");
     let settings = format!("octez_node = \"{CHAIN}={url}\"");
-    let world = World::with(&[Curve::Ed25519], settings.leak()).await;
+    let world = World::with_later(&[Curve::Ed25519], &settings).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(601, 0), 0);
 
@@ -43,7 +43,7 @@ async fn settings_that_never_worked_are_reported() {
     let url = start_https_redirect().await;
     let settings =
         format!("octez_node = \"{url}\"\npower = {{ file = \"gone\" }}\nlog.level = \"verbose\"");
-    let world = World::with(&[Curve::Ed25519], settings.leak()).await;
+    let world = World::with_later(&[Curve::Ed25519], &settings).await;
 
     let reported = async || {
         let log = std::fs::read_to_string(world.node(1).log()).unwrap();

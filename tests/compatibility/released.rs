@@ -35,9 +35,10 @@ const RECORD_TO: &str = "QUORATE_RELEASED";
 
 const REFERENCE: &str = include_str!("../../docs/reference/api.md");
 
-/// Enables the optional features that have their own output. Nothing listens on port 9.
+/// Enables the optional features that have their own output. Nothing listens on port 9, so that
+/// setting is turned on only after the keys are enrolled.
 const SETTINGS: &str = r#"audit_file = "../audit.jsonl"
-octez_node = "NetXby4qoV2Y9gf=http://127.0.0.1:9"
+# octez_node = "NetXby4qoV2Y9gf=http://127.0.0.1:9"
 power = { file = "power" }
 signer.allow_list_known_keys = true
 signer.allow_to_prove_possession = true
@@ -50,7 +51,8 @@ async fn every_released_field_route_and_metric_exists_r34() {
         settings: SETTINGS,
         ..plan(&CURVES)
     };
-    let world = World::create(plan, use_https).await;
+    let mut world = World::create(plan, use_https).await;
+    world.restart_with(use_octez_node).await;
     let mut found = collect_outputs(&world).await;
     found.extend(collect_optional_fields().await);
     found.extend(collect_enrollment().await);
@@ -173,7 +175,7 @@ async fn collect_optional_fields() -> Outputs {
 /// Collects the output of enrolling a new key, which must stay out of the archived data too.
 async fn collect_enrollment() -> Outputs {
     let world = World::in_mode(&[Curve::Ed25519], "recorded").await;
-    let key = SecretKey::generate(Curve::P256).unwrap();
+    let key = SecretKey::generate(Curve::Secp256k1).unwrap();
 
     let mut found = Outputs::new();
     let command = "key enroll KEY --any-chain-from 0 --yes --json";
@@ -362,6 +364,15 @@ fn assert_limits_documented() {
 }
 
 /// Node 3 uses HTTPS, which has its own metric.
+fn use_octez_node(node: &NodeProcess) {
+    let settings = fs::read_to_string(node.config()).unwrap();
+    fs::write(
+        node.config(),
+        settings.replace("# octez_node", "octez_node"),
+    )
+    .unwrap();
+}
+
 fn use_https(node: &NodeProcess) {
     if node.id() != 3 {
         return;

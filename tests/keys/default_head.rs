@@ -126,7 +126,7 @@ async fn enroll_starts_the_observation_period_after_its_prompt() {
 
 async fn start(octez_node_url: &str) -> World {
     let settings = format!("octez_node = \"{CHAIN}={octez_node_url}\"");
-    World::with(&[Curve::Ed25519], settings.leak()).await
+    World::with_later(&[Curve::Ed25519], &settings).await
 }
 
 async fn enroll(world: &World, key: &PublicKey, options: &[&str]) -> Result<(), String> {

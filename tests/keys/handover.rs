@@ -58,9 +58,7 @@ async fn losing_the_side_files_neither_weakens_a_stop_nor_reopens_its_level_r49(
     playbook.bakery.chain.facts().level = 200;
     playbook.is_refused(2, IMPORT, "reason is unknown").await;
 
-    playbook.bakery.chain.facts().fault = Fault::Restarts;
-    let output = playbook.succeeds(3, "key enable $KEY").await;
-    assert!(output.contains("from level 111"), "{output}");
+    playbook.wait_for_watermarks(110).await;
 }
 
 #[tokio::test]

@@ -490,7 +490,7 @@ async fn check_fails_if_others_can_reach_the_signer() {
     }
     assert!(check().await.contains("is open to every user"));
     fixture
-        .wait_for_status("On n1, a baker can bypass Quorate")
+        .wait_for_status("[slashing risk] On n1, a baker can bypass Quorate")
         .await;
 
     let open = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
@@ -503,12 +503,9 @@ async fn check_fails_if_others_can_reach_the_signer() {
     raft_store::disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
 
     let (succeeded, output) = fixture.world.run_command(1, &["check"]).await;
-    let first_problem = output.lines().find(|line| line.starts_with("1. "));
-    let expected = format!("http://127.0.0.1:{port} is open to other hosts");
-    assert!(
-        !succeeded && first_problem.is_some_and(|line| line.contains(&expected)),
-        "{output}"
-    );
+    let expected =
+        format!("[slashing risk] The signer at http://127.0.0.1:{port} is open to other hosts");
+    assert!(!succeeded && output.contains(&expected), "{output}");
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ async fn a_tz4_key_needs_its_companion_key() {
 async fn an_edit_warns_about_the_permissions_it_removes() {
     let world = World::of(&[Curve::Ed25519]).await;
     let first = world.key(Curve::Ed25519);
-    let second = import_new_key(&world, Curve::P256).await;
+    let second = import_new_key(&world, Curve::Secp256k1).await;
     let hash = second.hash();
 
     let chains = format!("--chain {CHAIN}=3 --chain {CHAIN}=9 --chain {CHAIN}=7 --chain mainnet=5");

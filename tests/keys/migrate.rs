@@ -86,7 +86,6 @@ async fn round_trip_watermarks(is_recorded: bool) {
         )
         .unwrap();
     }
-    fs::write(old.join("authorized_keys"), "[]").unwrap();
 
     let public_key = key.to_string();
     let files = format!("octez:{}", old.display());
@@ -112,8 +111,7 @@ async fn round_trip_watermarks(is_recorded: bool) {
     );
 
     backdate_files(old);
-    let (_, output) = world.run_command(1, &enroll).await;
-    assert!(output.contains("add `--authorized-keys-file"), "{output}");
+    world.quorate(1, &enroll).await;
     let output = world.quorate(1, &enroll).await;
     assert!(output.contains("nothing to change"));
 
@@ -211,11 +209,12 @@ async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
 
 #[tokio::test]
 async fn a_key_without_watermarks_starts_above_the_head() {
-    let world = World::of(&[Curve::Ed25519]).await;
+    let synced = start_octez_node(block_header("now"), "synced");
+    let settings = format!("octez_node = '{CHAIN}={synced}'");
+    let world = World::with_later(&[Curve::Ed25519], &settings).await;
     let key = import_new_key(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
 
-    let synced = start_octez_node(block_header("now"), "synced");
     let behind = start_octez_node(block_header("now"), "unsynced");
     let old = start_octez_node(block_header("2 minutes ago"), "synced");
     let ahead = start_octez_node(block_header("next year"), "synced");

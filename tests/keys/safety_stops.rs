@@ -1,8 +1,11 @@
 //! R49: repeating a command neither lifts a safety stop nor reopens another signer's levels.
 
+use std::fs;
+
 use test_kit::octez_node::Fault;
 
 use crate::support::playbook::{APPLY, MIGRATE, Playbook};
+use crate::support::world::CHAIN;
 
 #[tokio::test]
 async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49() {
@@ -39,12 +42,13 @@ async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49()
         .is_refused(3, handover, "another signer was using it")
         .await;
 
-    // The other signer's level stays closed after the alarm, even without an octez-node.
     playbook.bakery.chain.facts().fault = Fault::Restarts;
-    let output = playbook.succeeds(2, "key enable $KEY").await;
-    assert!(output.contains("from level 111"), "{output}");
+    playbook.is_refused(2, "key enable $KEY", "--head").await;
+
+    playbook.bakery.chain.facts().fault = Fault::None;
+    playbook.succeeds(2, "key enable $KEY").await;
     playbook.attest(110).await.conflict();
-    playbook.attest(111).await.signature();
+    playbook.attest(140).await.signature();
 }
 
 #[tokio::test]
@@ -61,6 +65,9 @@ async fn provisioning_does_not_lift_the_operators_stop_r49() {
     }
 
     let enroll = "key enroll $KEY --chain $CHAIN=7 --override-stop";
+    playbook.is_refused(3, enroll, "could not be checked").await;
+
+    playbook.bakery.chain.facts().fault = Fault::None;
     let output = playbook.succeeds(3, enroll).await;
     assert!(output.contains("from level 100"), "{output}");
     assert!(!output.contains("from level 7"), "{output}");
@@ -143,9 +150,47 @@ async fn an_edit_cannot_open_a_level_that_the_chain_shows_as_attested_r49() {
         let edit = format!("key edit $KEY {option}");
         playbook.is_refused(1, &edit, "sign that level again").await;
     }
+
+    // A higher first level waits for ten blocks without an attestation.
+    let chain = &playbook.bakery.chain;
+    let stay_quiet = async {
+        chain.wait_for_requests("0", 3).await;
+        assert!(
+            playbook
+                .bakery
+                .policy()
+                .await
+                .policy
+                .chains
+                .first_level(CHAIN)
+                .is_none()
+        );
+        chain.facts().level = 161;
+    };
+    let edit = playbook.succeeds(1, "key edit $KEY --add-chain $CHAIN=155");
+    tokio::join!(edit, stay_quiet);
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn no_command_starts_a_key_beside_an_attesting_signer_without_a_period_r49() {
+    let playbook = Playbook::start().await;
     playbook
-        .succeeds(1, "key edit $KEY --add-chain $CHAIN=155")
+        .succeeds(1, "key edit $KEY --chain mainnet=5")
         .await;
+    playbook.attest_elsewhere(150, 0);
+    let file = playbook.bakery.world.dir().join("keys.toml");
+    let declared = fs::read_to_string(&file).unwrap();
+    fs::write(file, declared.replace("= 99", "= 153")).unwrap();
+
+    // Each command waits for 90 seconds.
+    let refusal = |command| playbook.is_refused(1, command, "seems to be running");
+    tokio::join!(
+        refusal("key enroll $KEY --chain $CHAIN=153"),
+        refusal("key enroll $KEY --watermarks $CHAIN=150"),
+        refusal("key edit $KEY --add-chain $CHAIN=153"),
+        refusal(APPLY),
+    );
 }
 
 #[tokio::test]

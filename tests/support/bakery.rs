@@ -197,12 +197,6 @@ impl Bakery {
     }
 
     pub(crate) async fn restart_all(&mut self) {
-        for id in 1..=3 {
-            self.world.kill(id);
-        }
-        for id in 1..=3 {
-            self.world.start(id);
-        }
-        self.world.ready().await;
+        self.world.restart_with(|_node| {}).await;
     }
 }

@@ -25,9 +25,9 @@ impl Playbook {
         let playbook = Self { bakery };
         playbook.declare("");
 
-        // A gapless migration starts while the old signer's last attestation is in the head.
-        playbook.attest_elsewhere(99, 0);
+        // The old signer's last attestation appears only afterward, or the command would wait.
         playbook.succeeds(1, MIGRATE).await;
+        playbook.attest_elsewhere(99, 0);
         playbook.bakery.bake(100, Kind::ALL).await;
         playbook
     }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use cli::dev::cluster::Cluster;
+use cli::dev::config::{self, Plan};
 use cli::dev::deadline::Deadline;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
-use cli::dev::{cluster::Cluster, config::Plan};
 use client::{Client, ClientError};
 use rules::NodeId;
 use tempfile::TempDir;
@@ -29,6 +30,9 @@ pub(crate) const CURVES: [Curve; 4] = [
     Curve::P256,
     Curve::Bls12_381,
 ];
+
+/// The option without which a new tz3 key is refused.
+pub(crate) const EVERY_KIND: &str = "--kind=block,preattestation,attestation";
 
 /// How long a test waits for an expected event.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -83,6 +87,27 @@ impl World {
             |_node| {},
         )
         .await
+    }
+
+    /// Adds `settings` only after the keys are enrolled, which a broken `octez_node` would prevent.
+    pub(crate) async fn with_later(curves: &[Curve], settings: &str) -> Self {
+        let mut world = Self::of(curves).await;
+        world
+            .restart_with(|node| config::write(node, settings, "").unwrap())
+            .await;
+        world
+    }
+
+    /// Restarts all nodes, and calls `prepare` for each while it is stopped.
+    pub(crate) async fn restart_with(&mut self, prepare: impl Fn(&NodeProcess)) {
+        for id in 1..=3 {
+            self.kill(id);
+        }
+        for id in 1..=3 {
+            prepare(self.node(id));
+            self.start(id);
+        }
+        self.ready().await;
     }
 
     /// Starts a cluster for a test that depends on a particular signature mode.

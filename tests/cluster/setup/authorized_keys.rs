@@ -105,13 +105,13 @@ fn a_forgotten_copy_of_the_wallet_does_not_override_the_real_signer_r54() {
     );
 
     let setup = format!("{SETUP} --secret-key-file key --yes");
-    site.fails_with(1, &setup, "add --authorized-key");
+    site.fails_with(1, &setup, "add `--authorized-key");
 
     // The same holds if the real signer has no authorized keys.
     write_signer(&site, ".tezos-signer", Some("unencrypted:$SECRET"), GUEST);
     site.sh(1, "rm .tezos-signer/authorized_keys").unwrap();
     let setup = format!("{SETUP} --secret-key-file .tezos-signer --yes");
-    site.fails_with(1, &setup, "add --authorized-key");
+    site.fails_with(1, &setup, "add `--authorized-key");
 }
 
 #[test]
@@ -148,17 +148,12 @@ fn a_terminal_asks_about_a_doubtful_file_r54() {
 }
 
 #[test]
-fn a_script_warns_that_a_second_baker_inherits_authorized_keys_r54() {
+fn a_script_never_lets_a_second_baker_inherit_authorized_keys_r54() {
     let site = site_with_second_baker();
 
-    let output = site.script(1, &format!("{ADD_OTHER} --yes 2>&1")).unwrap();
-    let is_warning = |line: &str| {
-        ["WARNING", "$BAKER", "--authorized-key"]
-            .iter()
-            .all(|part| line.contains(&site.expand(part)))
-    };
-    assert!(output.lines().any(is_warning), "{output}");
-    assert_only_authorized_key(&site, "$OTHER", "$CLIENT_KEY");
+    site.fails_with(1, &format!("{ADD_OTHER} --yes"), "may have its own host");
+    let keys = site.script(1, "watermarks export").unwrap();
+    assert!(!keys.contains(&site.expand("$OTHER")), "{keys}");
 }
 
 #[test]
@@ -181,7 +176,7 @@ fn a_third_baker_does_not_inherit_from_two_different_hosts_r54() {
     register_baker(&site, &third, &secret.reveal());
     let add = ADD_OTHER.replace("$OTHER", &third);
 
-    site.fails_with(1, &format!("{add} --yes"), "add --authorized-key");
+    site.fails_with(1, &format!("{add} --yes"), "add `--authorized-key");
     site.run(1, &add)
         .exits_with(0, "... (edpk...): «$CLIENT_KEY» ... (yes/no): «yes» ...");
     assert_only_authorized_key(&site, &third, "$CLIENT_KEY");

@@ -527,13 +527,15 @@ fn status_on_a_baker_host_shows_the_cluster_and_its_own_load_balancer() {
 }
 
 #[test]
-fn rotation_warns_about_a_weak_password_and_a_copy_on_the_nodes_disk() {
+fn rotation_asks_again_for_a_weak_password_and_warns_about_a_copy_on_the_nodes_disk() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
-    site.write(1, "words", "short");
 
-    site.run(1, "key rotate new --generate --password-file words --yes")
-        .exits_with(0, "... node's own disk, ... fewer than 12 characters ...");
+    site.run(1, "key rotate new --generate").play(
+        "... node's own disk, ... Choose a password ...: «a» Repeat ...: «a»
+        ... at least 12 characters, ... Choose a password",
+    );
+    assert!(!site.path(1, "new/secret_keys").exists());
 }
 
 #[test]

@@ -78,7 +78,10 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     site.write(1, "other", "$OTHER_SECRET");
-    let added = site.run(1, "key add --baker $OTHER --secret-key-file other --yes");
+    let added = site.run(
+        1,
+        "key add --baker $OTHER --secret-key-file other --authorized-key $CLIENT_KEY --yes",
+    );
     added.exits_with(0, "... Now connect your baker. On the baker host, run as root: quorate connect 10.0.0.1 --key $OTHER");
     for machine in 1..=3 {
         site.kill(machine);

@@ -276,7 +276,7 @@ fn disabling_or_erasing_a_pending_key_names_its_cycle() {
 
 #[test]
 #[ignore = "in test-rest"]
-fn a_rotation_does_not_save_its_keys_in_memory_without_a_word() {
+fn a_rotation_does_not_save_its_keys_in_memory() {
     let (site, _) = last_day();
     let memory = tempfile::tempdir_in("/dev/shm").unwrap();
     let rotate = format!("key rotate {}", memory.path().display());
@@ -285,5 +285,5 @@ fn a_rotation_does_not_save_its_keys_in_memory_without_a_word() {
         .play("... is in memory. ... Directory for the copy:")
         .press_ctrl_c();
     site.run(1, &format!("{rotate} {ROTATE}"))
-        .exits_with(0, "... may not survive a reboot, ...");
+        .exits_with(64, "... may not survive a reboot, ...");
 }

@@ -207,7 +207,7 @@ fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
 
 #[test]
 #[ignore = "in test-rest"]
-fn only_guided_commands_need_a_synced_octez_node_r42() {
+fn only_a_manual_recovery_does_without_a_synced_octez_node_r42() {
     let site = Site::new();
     let set_hazard = |is_on: bool| {
         site.stub_rpc(
@@ -216,11 +216,10 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
         )
     };
 
-    let warned = Warned("Cannot check the chain");
     let expected = Expected {
         guided: Refused("is not synced"),
-        cluster_recover: warned,
-        key_commands: warned,
+        cluster_recover: Warned("Cannot check the chain"),
+        key_commands: Refused("is not synced"),
     };
     check_entry_points(&site, set_hazard, &expected);
 

@@ -106,7 +106,7 @@ fn a_new_key_does_not_inherit_authorized_keys_from_a_disabled_one_r49() {
     site.script(1, "key disable $BAKER --yes").unwrap();
     write_wallet(&site, "consensus", "$OTHER_SECRET");
 
-    site.fails_with(1, "key rotate new --yes", "add --authorized-key");
+    site.fails_with(1, "key rotate new --yes", "add `--authorized-key");
     assert!(
         !site
             .script(1, "key list")

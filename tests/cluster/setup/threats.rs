@@ -85,7 +85,7 @@ fn invitation_is_single_use_expires_and_excludes_later_keys_r32() {
         &json!({ "active": { "pkh": "$OTHER" } }),
     );
     site.write(1, "other", "$OTHER_SECRET");
-    run_on_n1("key add --baker $OTHER --secret-key-file other --yes");
+    run_on_n1("key add --baker $OTHER --secret-key-file other --authorized-key $CLIENT_KEY --yes");
 
     site.script(2, &used).unwrap();
     let _waits_for_all_keys = site.run(3, &used).play("... Connected to n1");
@@ -98,13 +98,12 @@ fn invitation_is_single_use_expires_and_excludes_later_keys_r32() {
 }
 
 #[test]
-fn script_without_authorized_key_disables_authentication_with_a_warning() {
+fn a_script_needs_no_authorized_key_on_loopback() {
     let site = Site::new();
-    let earlier = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY", "");
+    let setup = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY", "");
 
-    let warning = "... matches. WARNING: Request authentication is off: ...";
-    site.run(1, &format!("{earlier} >line"))
-        .exits_with(0, warning);
+    let notice = "... matches. Request authentication is off: ...";
+    site.run(1, &format!("{setup} >line")).exits_with(0, notice);
     assert_eq!(site.unauthenticated_status(8_012_371), "200");
 }
 

@@ -88,6 +88,7 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
     for file in files.lines() {
         assert!(file.ends_with("/before-quorate-1/secret_keys"), "{files}");
     }
+    host.check_fails_with("secret_in_backup", &["before-quorate-1"]);
     host.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
 
     // Running `connect` again restores a missing node, once HAProxy accepts the rest of the file.
@@ -112,6 +113,37 @@ async fn connect_replaces_every_alias_and_leaves_another_haproxy_alone() {
     host.paste("systemctl stop $BAKER quorate-haproxy");
     host.check_fails_with("balancer_down", &["http://127.0.0.1:6733"]);
     host.assert_fails("quorate connect", "systemctl restart octez-baker.service");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn a_terminal_moves_the_secret_key_to_durable_storage_outside_the_wallet() {
+    let mut host = BakerHost::new();
+    let (baker, hash) = key(Curve::Ed25519);
+    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
+    host.start("packages", &hash).await;
+    enroll(&host, &hash, "$WALLET");
+
+    let output = host.paste(
+        r#"after() { timeout 60 sh -c 'until grep -qs "$0" screen; do sleep 0.1; done; sleep 0.5' "$1"; }
+        {
+            after 'Directory for the copy'; echo $WALLET/copy
+            after 'outside the wallet'; echo /dev/shm/copy
+            after 'survive a reboot'; echo /volumes/usb
+            after 'yes/no'; echo yes
+            after 'test signature'
+        } | script -qefc 'stty cols 200; quorate connect 127.0.0.2' screen"#,
+    );
+    assert_contains_all(&output, &["backed up to /volumes/usb/before-quorate-1"]);
+    assert_eq!(host.attest(1), "501 quorate");
+
+    let secret = baker.reveal();
+    let files = host.paste(&format!(
+        "grep -rl {} /var/tezos /volumes/usb /dev/shm",
+        secret.trim_start_matches("unencrypted:")
+    ));
+    assert_eq!(files.trim(), "/volumes/usb/before-quorate-1/secret_keys");
+    host.check_baker().unwrap();
 }
 
 #[tokio::test]

@@ -51,9 +51,12 @@ impl Rotation {
 
     async fn enroll(&self, key: &PublicKey) {
         let Bakery { world, chain, .. } = &self.bakery;
+        // The preflight check reads the last ten blocks.
+        let oldest_block = std::mem::take(&mut chain.facts().oldest_block);
         let level = chain.facts().level;
         let command = format!("key enroll {key} --role consensus --chain {CHAIN}={level} --yes");
         world.quorate(1, &Vec::from_iter(command.split(' '))).await;
+        chain.facts().oldest_block = oldest_block;
 
         let ready = format!(
             "PUT /baker_ready/{} HTTP/1.1\r\nhost: quorate\r\n\r\n",

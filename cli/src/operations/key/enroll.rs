@@ -63,12 +63,14 @@ impl Enroll {
             self.head = self.default_head(config, &reports)?;
         }
 
+        let mut chains = self.policy.chains.clone();
         if let Some(head) = &self.head {
+            chains = Some(chains_from_head(head).await?);
             require_monitor(config, head.chain())?;
         }
 
         let policies = self.policies(config, node, &reports).await?;
-        let mut enrollments = self.enrollments(policies, &reports).await?;
+        let mut enrollments = self.enrollments(policies, chains, &reports)?;
         let keys: Vec<_> = enrollments
             .iter()
             .map(|enrollment| enrollment.public_key.hash())
@@ -184,18 +186,15 @@ impl Enroll {
     }
 
     /// Builds an enrollment for each key. They all get the same first levels and watermarks.
-    async fn enrollments(
+    fn enrollments(
         &self,
         policies: Vec<(PublicKey, Edit)>,
+        chains: Option<Chains>,
         reports: &KeyReports,
     ) -> Result<Vec<Enrollment>> {
         let hashes: Vec<_> = policies.iter().map(|(key, _)| key.hash()).collect();
         let companion = hashes.get(self.keys.len());
 
-        let chains = match &self.head {
-            Some(head) => Some(chains_from_head(head).await?),
-            None => self.policy.chains.clone(),
-        };
         let gathered = watermark_sources::gather(&self.watermarks, &hashes, chains.as_ref(), now())
             .map_err(nothing_changed)?;
         check_watermarks_found(&gathered.not_found, companion)?;
