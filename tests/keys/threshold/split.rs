@@ -18,7 +18,7 @@ struct Workdir(TempDir);
 impl Workdir {
     fn new() -> Self {
         let workdir = Self(directory());
-        workdir.write("password", b"offline");
+        workdir.write("password", b"offline for years");
         workdir
     }
 
@@ -112,12 +112,19 @@ fn a_rejected_split_creates_and_overwrites_no_files() {
 }
 
 #[test]
+fn a_weak_password_is_refused() {
+    for password in ["a", "Xk3-pQ9-zT4", "aaaaaaaaaaaaaaaab"] {
+        let workdir = Workdir::new();
+        workdir.write("password", password.as_bytes());
+        workdir.assert_fails(&format!("{SPLIT} --nodes 1,2,3"), "at least 12 characters");
+    }
+}
+
+#[test]
 #[ignore = "in test-rest"]
-fn a_poor_password_causes_a_warning_but_still_decrypts_the_key() {
+fn an_odd_password_causes_a_warning_but_still_decrypts_the_key() {
     for (contents, warning) in [
-        (b"a".as_slice(), "fewer than 12"),
-        (b"aaaaaaaaaaaaaaaab", "too few different"),
-        (b"offline for years ", "a trailing space"),
+        (b"offline for years ".as_slice(), "a trailing space"),
         (
             "offline for years\u{a0}".as_bytes(),
             "an invisible character",
