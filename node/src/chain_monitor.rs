@@ -8,6 +8,7 @@
 //! competing cluster's announcement.
 
 mod activity;
+mod bakers;
 mod blocks;
 mod counting;
 mod dal;

@@ -83,6 +83,14 @@ impl Records {
         }
     }
 
+    /// Records which baker a key is meant for.
+    pub(crate) fn note_baker(&self, key: PublicKeyHash, baker: PublicKeyHash) {
+        let mut records = self.shared.records.lock();
+        let record = records.readiness.entry(key).or_default();
+        record.version = record.version.saturating_add(1);
+        record.baker = Some(baker);
+    }
+
     /// Waits until this node has found another signer.
     async fn wait_for_finding(&self) {
         self.shared.new_finding.notified().await;
@@ -143,8 +151,7 @@ impl Records {
         }
 
         for (key, report) in other.readiness {
-            let known = own.readiness.entry(key).or_default();
-            *known = report.max(*known);
+            own.readiness.entry(key).or_default().merge(report);
         }
 
         for (key, tally) in other.tallies {

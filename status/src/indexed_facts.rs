@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use rules::state::KeyRole;
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::{Delegate, Facts, KeyFacts};
@@ -27,6 +28,8 @@ pub(crate) struct ChainIndex<'a> {
     pub(crate) delegates: Vec<&'a Delegate>,
     /// Whether an enabled key has been compared with any delegate's list of keys.
     pub(crate) has_key_list: bool,
+    /// Whether an enabled consensus key belongs to no baker that we know.
+    pub(crate) has_key_without_baker: bool,
     /// Whether one of the `delegates` might sign with any key, because its list is unknown.
     has_unknown_keys: bool,
     listed_by: BTreeMap<PublicKeyHash, Vec<&'a KeyFacts>>,
@@ -76,6 +79,7 @@ static NO_KEYS: ChainIndex<'static> = ChainIndex {
     highest_signed: None,
     delegates: Vec::new(),
     has_key_list: false,
+    has_key_without_baker: false,
     has_unknown_keys: false,
     listed_by: BTreeMap::new(),
 };
@@ -93,6 +97,8 @@ impl<'a> ChainIndex<'a> {
             return;
         }
         self.has_key_list |= key.unlisted_by.is_some();
+        self.has_key_without_baker |=
+            key.policy.role == KeyRole::Consensus && key.baker().is_none();
         if let Some(delegate) = &key.delegate {
             self.has_key_list |= !delegate.keys.is_empty();
             self.has_unknown_keys |= delegate.keys.is_empty();

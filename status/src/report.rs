@@ -294,9 +294,15 @@ fn describe_key(facts: &IndexedFacts<'_>, key: &KeyFacts) -> String {
     if !key.enabled {
         return format!("disabled; {counts}");
     }
+    // A companion key has no baker of its own, so it is described like its consensus key.
+    let unregistered = if key.baker().is_none() && facts.chain_of(key).has_key_without_baker {
+        "not registered, or its baker is unknown"
+    } else {
+        "not registered for your baker"
+    };
     match (is_unregistered(facts, key), activation_notice(facts, key)) {
-        (true, Some(notice)) => return format!("not registered for your baker; {notice}"),
-        (true, None) => return "not registered for your baker".to_owned(),
+        (true, Some(notice)) => return format!("{unregistered}; {notice}"),
+        (true, None) => return unregistered.to_owned(),
         (false, Some(notice)) => return notice,
         (false, None) => {}
     }

@@ -103,6 +103,15 @@ impl AdminClient {
         self.post("/cluster/old-names", names).await
     }
 
+    /// Tells the cluster whose keys these are, so that it can watch that baker before they attest.
+    pub(crate) async fn name_baker(
+        &self,
+        baker: PublicKeyHash,
+        keys: &[PublicKeyHash],
+    ) -> Result<()> {
+        self.post("/keys/baker", &(baker, keys)).await
+    }
+
     /// Records the result of a drill.
     pub async fn record_drill(&self, failed: bool) -> Result<()> {
         self.post("/drill", &failed).await

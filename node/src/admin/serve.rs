@@ -73,6 +73,7 @@ pub(crate) async fn serve(
         .route("/cluster/old-names", post(name_old_nodes))
         .route("/keys", get(keys))
         .route("/watermarks", get(watermarks))
+        .route("/keys/baker", post(name_baker))
         .route("/keys/reload", post(reload))
         .route("/keys/files", post(can_open_key_files))
         .route("/keys/status", post(key_statuses))
@@ -207,6 +208,21 @@ async fn name_old_nodes(State(admin): State<Arc<Admin>>, Json(names): Json<NodeN
     let view = admin.cluster.view().borrow().clone();
     admin.observer.remember_nodes(&view, names);
     Json(())
+}
+
+async fn name_baker(
+    State(admin): State<Arc<Admin>>,
+    Json((baker, keys)): Json<(PublicKeyHash, Vec<PublicKeyHash>)>,
+) -> Result<Json<()>, ApiError> {
+    let records = admin.records.records();
+    for key in keys {
+        records.note_baker(key, baker);
+    }
+    admin
+        .records
+        .save()
+        .map_err(|error| ApiError::conflict(format!("cannot save the keys' baker: {error}")))?;
+    Ok(Json(()))
 }
 
 async fn propose(

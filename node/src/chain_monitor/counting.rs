@@ -17,6 +17,7 @@ use tezos::{ChainId, Level, PublicKeyHash};
 use tokio::time::Instant;
 
 use super::activity::KeyActivity;
+use super::bakers::KnownBakers;
 use super::inactive::InactiveKeys;
 use super::miss_log::{self, MissLog};
 use super::misses::MissTracker;
@@ -95,10 +96,11 @@ struct Counter<'a> {
 impl<'a> Counter<'a> {
     async fn update_all(&mut self, replica: &Replica) {
         let hashes: Vec<_> = replica.state().keys.keys().copied().collect();
-        let poll = self.start_poll_if_due(&hashes).await;
-        if poll.is_some() {
-            let tallies = self.chain_monitor.records.all().tallies;
-            self.inactive = InactiveKeys::choose(&replica.state(), &tallies);
+        let mut poll = self.start_poll_if_due(&hashes).await;
+        if let Some(poll) = &mut poll {
+            let records = self.chain_monitor.records.all();
+            poll.bakers = KnownBakers::new(self.config.baker, &replica.state(), &records);
+            self.inactive = InactiveKeys::choose(&replica.state(), &records.tallies);
         }
 
         for hash in hashes {
@@ -130,7 +132,7 @@ impl<'a> Counter<'a> {
         self.stall.record(position.level);
         Some(Poll {
             node,
-            configured_delegate: self.config.baker,
+            bakers: KnownBakers::default(),
             position,
             now_s: self.cluster.now().as_secs(),
             minute: self.config.times.minute(),

@@ -13,6 +13,7 @@ use tezos::{Level, PublicKeyHash};
 use tokio::sync::{Mutex, OnceCell};
 
 use super::activity::KeyActivity;
+use super::bakers::KnownBakers;
 use super::dal;
 use crate::hello::tally::{LevelCounter, Tally};
 use crate::octez_node::delegate::{Attesters, CyclePosition};
@@ -54,8 +55,7 @@ impl CycleCache {
 /// The context that all keys share during one poll.
 pub(super) struct Poll<'a> {
     pub(super) node: &'a OctezNode,
-    /// The delegate that `node.toml` names.
-    pub(super) configured_delegate: Option<PublicKeyHash>,
+    pub(super) bakers: KnownBakers,
     pub(super) position: CyclePosition,
     pub(super) now_s: u64,
     /// The length of a minute, which tests shorten.
@@ -69,7 +69,7 @@ pub(super) struct Poll<'a> {
 pub(super) struct SharedResponses {
     protocols: OnceCell<ScheduledProtocols>,
     cycle_length: OnceCell<Option<u32>>,
-    configured_keys: OnceCell<Option<Vec<DelegateKey>>>,
+    keys_by_baker: Mutex<BTreeMap<PublicKeyHash, Option<Vec<DelegateKey>>>>,
     attesters: Mutex<BTreeMap<Level, Result<Option<Attesters>, OctezError>>>,
 }
 
@@ -105,6 +105,8 @@ impl Poll<'_> {
             && let Some(delegate) = self.find_delegate(tally, key, cache).await
         {
             tally.delegate_address = Some(delegate);
+            tally.unlisted_by = None;
+            tally.listed_instead.clear();
             cache.has_delegate = true;
         }
         self.refresh_rights(tally, key, cache).await;
@@ -238,21 +240,19 @@ impl Poll<'_> {
         key: &KeyActivity,
         cache: &mut CycleCache,
     ) -> Option<PublicKeyHash> {
-        let fetch_keys = || async {
-            self.node
-                .delegate_keys(self.configured_delegate?)
-                .await
-                .ok()
-        };
-        if let Some(baker) = self.configured_delegate
-            && let Some(keys) = self.shared.configured_keys.get_or_init(fetch_keys).await
+        if let Some(baker) = self.bakers.likeliest(key.hash)
+            && let Some(keys) = self.keys_of(baker).await
         {
-            let is_listed = keys.iter().any(|registered| registered.hash == key.hash);
-            tally.unlisted_by = (!is_listed).then_some(baker);
-            tally.listed_instead = if is_listed { Vec::new() } else { keys.clone() };
-            if is_listed {
+            if keys.iter().any(|registered| registered.hash == key.hash) {
                 return Some(baker);
             }
+
+            let stands_for_baker = self.bakers.can_stand_for_likeliest(key.hash);
+            tally.unlisted_by = stands_for_baker.then_some(baker);
+            tally.listed_instead = if stands_for_baker { keys } else { Vec::new() };
+        }
+        if let Some(baker) = self.bakers.registered_by(key.hash) {
+            return Some(baker);
         }
 
         // This RPC only succeeds if the key is itself a delegate.
@@ -260,6 +260,16 @@ impl Poll<'_> {
             return Some(key.hash);
         }
         self.search_attestations(tally, key, cache).await
+    }
+
+    async fn keys_of(&self, baker: PublicKeyHash) -> Option<Vec<DelegateKey>> {
+        let mut responses = self.shared.keys_by_baker.lock().await;
+        match responses.entry(baker) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(entry) => entry
+                .insert(self.node.delegate_keys(baker).await.ok())
+                .clone(),
+        }
     }
 
     /// Looks for the delegate in the metadata of the key's last attestations.
@@ -370,7 +380,7 @@ mod tests {
         let position = json!({ "level": 100, "cycle": 0, "cycle_position": 99 });
         let poll = Poll {
             node: &node,
-            configured_delegate: None,
+            bakers: KnownBakers::default(),
             position: serde_json::from_value(position).unwrap(),
             now_s: 0,
             minute: Duration::ZERO,

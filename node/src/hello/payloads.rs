@@ -52,13 +52,28 @@ pub(crate) struct SharedRecords {
     pub(crate) readiness: BTreeMap<PublicKeyHash, BakerReadiness>,
 }
 
-/// A baker host's last report on whether its baker can use a key. The newer of two is the greater.
-///
-/// **Invariant:** reports are unauthenticated, so only the status reads them.
+/// Whose key this is, and whether that baker can use it. The newer of two is the greater.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct BakerReadiness {
     pub(crate) version: u64,
+    /// The baker host's last report.
+    ///
+    /// **Invariant:** reports are unauthenticated, so only the status reads this.
     pub(crate) is_ready: bool,
+    /// The baker for which a command enrolled the key, if that baker had no other key here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) baker: Option<PublicKeyHash>,
+}
+
+impl BakerReadiness {
+    /// Keeps the newer record. One that has never heard of the key's baker doesn't erase it.
+    pub(crate) fn merge(&mut self, other: Self) {
+        let (older, newer) = (other.min(*self), other.max(*self));
+        *self = Self {
+            baker: newer.baker.or(older.baker),
+            ..newer
+        };
+    }
 }
 
 impl SharedRecords {

@@ -65,7 +65,7 @@ pub(crate) struct Tally {
     /// nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stalled: bool,
-    /// The baker that `node.toml` names, if the chain doesn't list this key for it.
+    /// The baker that this key is meant for, if the chain doesn't list the key for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unlisted_by: Option<PublicKeyHash>,
     /// The keys that the chain lists for that baker instead.

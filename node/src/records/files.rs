@@ -134,6 +134,7 @@ mod tests {
 
     use super::*;
     use crate::input::parse_untrusted_json;
+    use crate::records::Records;
 
     const CLUSTER: ClusterId = ClusterId([7; 16]);
     const FORMAT_1: &str = include_str!("stops-format-1.json");
@@ -189,9 +190,29 @@ mod tests {
         let report = BakerReadiness {
             version: 3,
             is_ready: true,
+            baker: None,
         };
         assert_eq!(files.records_of(CLUSTER).readiness, [(key, report)].into());
         assert!(files.records_of(ClusterId([8; 16])).readiness.is_empty());
+    }
+
+    #[test]
+    fn a_named_baker_survives_a_newer_report_and_a_restart() {
+        let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
+        let baker = "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN".parse().unwrap();
+        let [ours, peers] = [(); 2].map(|()| Records::default());
+        ours.note_baker(key, baker);
+        for is_ready in [true, false, true] {
+            peers.note_readiness(key, is_ready);
+        }
+        ours.merge(peers.all());
+
+        let dir = tempfile::tempdir().unwrap();
+        RecordFiles::load(dir.path())
+            .save(CLUSTER, ours.all())
+            .unwrap();
+        let record = RecordFiles::load(dir.path()).records_of(CLUSTER).readiness[&key];
+        assert_eq!((record.baker, record.is_ready), (Some(baker), true));
     }
 
     #[test]

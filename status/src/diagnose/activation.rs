@@ -103,7 +103,7 @@ pub(crate) fn activation(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Act
     }
 
     // A companion key appears only in the delegate of another key. So does a new consensus key,
-    // unless `node.toml` names its baker.
+    // until the next poll.
     facts
         .chain_of(key)
         .keys_listing(key.hash)

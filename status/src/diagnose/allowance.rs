@@ -7,7 +7,7 @@ use crate::{Allowance, Allowances, Code, KeyFacts, Problem, Severity, manual};
 
 /// Returns at most one problem, because missed attestations take their DAL slots with them.
 pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
-    let baker = key.delegate.as_ref().or(key.unlisted_by.as_ref())?.address;
+    let baker = key.baker()?.address;
     let running_out = |allowance: &Allowance| allowance.is_running_out;
 
     if let Some(attestations) = key.allowances.attestations.filter(running_out) {

@@ -42,9 +42,7 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Option<Problem> {
         return None;
     }
 
-    let delegate = facts
-        .enabled_keys()
-        .find_map(|key| key.delegate.as_ref().or(key.unlisted_by.as_ref()))?;
+    let delegate = facts.enabled_keys().find_map(KeyFacts::baker)?;
     match phase(facts, delegate) {
         Phase::Unregistered => Some(unregistered(facts)),
         // The companion key is registered first, so it can be the only pending one.

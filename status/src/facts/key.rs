@@ -74,7 +74,7 @@ pub struct KeyFacts {
     pub delegate: Option<Delegate>,
     /// Why octez-node's list of the delegate's keys couldn't be understood.
     pub delegate_keys_error: Option<String>,
-    /// The configured baker, if the chain doesn't list this key for it.
+    /// The baker that this key is meant for, if the chain doesn't list the key for it.
     pub unlisted_by: Option<Delegate>,
     /// Whether the key last attested too long ago to find its delegate, and no known one uses it.
     pub is_presumed_retired: bool,
@@ -89,6 +89,11 @@ pub struct KeyFacts {
 }
 
 impl KeyFacts {
+    /// Returns the key's delegate, or else the baker that has yet to register the key.
+    pub(crate) fn baker(&self) -> Option<&Delegate> {
+        self.delegate.as_ref().or(self.unlisted_by.as_ref())
+    }
+
     pub(crate) fn to_own_key(&self) -> Option<OwnKey> {
         let history = if !self.last_signed.is_empty() {
             KeyHistory::Signed

@@ -82,7 +82,7 @@ impl KeyRow {
             hash: stats.key,
             role: role.to_owned(),
             delegate: key
-                .and_then(|key| key.delegate.as_ref())
+                .and_then(KeyFacts::baker)
                 .map(|delegate| delegate.address)
                 .filter(|address| *address != stats.key),
             summary: stats.text.clone(),

@@ -283,6 +283,14 @@ impl<'a> PendingEnrollment<'a> {
             commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
         }
 
+        // In a rotation, the nodes find the baker through its current key.
+        let is_moving_in = self.predecessors(&reports).next().is_none();
+        if is_moving_in && let Err(error) = node.name_baker(self.baker.address, &hashes).await {
+            output::warning(&format!(
+                "Quorate may be unable to watch your baker until these keys have attested: {error}"
+            ));
+        }
+
         clearance.commit(&node, commands).await?;
         let starting_soon: &[_] = if self.has_new_keys { &[] } else { &hashes };
         next_steps::finish_enrollment(self.machine, &self.octez_node, starting_soon).await
