@@ -16,6 +16,7 @@ mod inactive;
 mod metrics;
 mod miss_log;
 mod misses;
+mod nonces;
 mod participation;
 mod poll;
 mod rule;

@@ -8,6 +8,7 @@ pub(crate) mod delegate;
 mod error;
 mod handover;
 pub mod mempool;
+pub(crate) mod nonces;
 mod protocol;
 
 use std::io::{self, ErrorKind};
@@ -21,8 +22,8 @@ use client::Endpoint;
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::header::LOCATION;
 use rules::names::Address;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{self, DeserializeOwned};
+use serde::{Deserialize, Deserializer};
 use tezos::user_input::trim;
 use tezos::{ChainId, Level};
 use tokio::net::lookup_host;
@@ -434,4 +435,11 @@ impl OctezNode {
 )]
 fn now() -> SystemTime {
     SystemTime::now()
+}
+
+/// Octez writes 64-bit numbers, such as amounts, as strings.
+fn deserialize_int64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    String::deserialize(deserializer)?
+        .parse()
+        .map_err(de::Error::custom)
 }

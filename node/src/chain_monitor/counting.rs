@@ -13,7 +13,7 @@ use std::time::Duration;
 use raft_store::replica::Replica;
 use raft_store::state_machine::StateRef;
 use rules::state::EnrolledKey;
-use tezos::{ChainId, Level, PublicKeyHash};
+use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 use tokio::time::Instant;
 
 use super::activity::KeyActivity;
@@ -21,12 +21,14 @@ use super::bakers::KnownBakers;
 use super::inactive::InactiveKeys;
 use super::miss_log::{self, MissLog};
 use super::misses::MissTracker;
+use super::nonces::NonceWatch;
 use super::participation::{Misses, Participation, Unusable};
 use super::poll::{CycleCache, Poll, SharedResponses};
 use super::stall::StallDetector;
 use super::{ChainMonitor, blocks};
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::hello::SharedRecords;
 use crate::hello::tally::{Tally, TallyPeriod};
 use crate::metrics::Metrics;
 use crate::octez_node::OctezNode;
@@ -53,6 +55,7 @@ impl ChainMonitor {
             caches: BTreeMap::new(),
             trackers: BTreeMap::new(),
             inactive: InactiveKeys::default(),
+            nonces: NonceWatch::default(),
             log: MissLog::new(cluster.clone(), metrics),
             stall: StallDetector::new(config.times.witness_interval),
         };
@@ -89,6 +92,7 @@ struct Counter<'a> {
     /// What this node has observed of each key since it became the leader.
     trackers: BTreeMap<PublicKeyHash, MissTracker>,
     inactive: InactiveKeys,
+    nonces: NonceWatch,
     log: MissLog,
     stall: StallDetector,
 }
@@ -101,6 +105,9 @@ impl<'a> Counter<'a> {
             let records = self.chain_monitor.records.all();
             poll.bakers = KnownBakers::new(self.config.baker, &replica.state(), &records);
             self.inactive = InactiveKeys::choose(&replica.state(), &records.tallies);
+
+            let signed_for = |level| baker_of_signed_block(&replica.state(), &records, level);
+            self.nonces.refresh(poll, signed_for).await;
         }
 
         for hash in hashes {
@@ -239,7 +246,7 @@ impl<'a> Counter<'a> {
             .or_insert_with(MissTracker::new)
     }
 
-    /// Advances the tally's cycle, and refreshes its delegate and its blocks.
+    /// Advances the tally's cycle, and refreshes its delegate, its nonces and its blocks.
     async fn poll_key(&mut self, poll: &Poll<'_>, tally: &mut Tally, key: &KeyActivity) {
         let position = poll.position;
         if matches!(tally.period, TallyPeriod::Cycle(cycle) if cycle < position.cycle) {
@@ -249,6 +256,9 @@ impl<'a> Counter<'a> {
 
         poll.update(tally, key, self.caches.entry(key.hash).or_default())
             .await;
+        if let Some((baker, readings)) = tally.baker().zip(tally.cycle_readings.as_mut()) {
+            readings.seed_nonces = self.nonces.verdict(poll, baker, readings.seed_nonces);
+        }
         self.count_blocks(poll, tally, key, position.level.get())
             .await;
     }
@@ -348,6 +358,20 @@ impl<'a> Counter<'a> {
         };
         Some((tally, activity))
     }
+}
+
+/// Returns the baker for which this cluster signed the block at `level` in round 0, if it still knows.
+fn baker_of_signed_block(
+    state: &StateRef<'_>,
+    records: &SharedRecords,
+    level: Level,
+) -> Option<PublicKeyHash> {
+    records.tallies.iter().find_map(|(hash, tally)| {
+        let blocks = state.grant_history(*hash, tally.chain, Kind::Block);
+        tally
+            .baker()
+            .filter(|_| blocks.first_round(level) == Some(Round::ZERO))
+    })
 }
 
 /// Picks octez-node's chain if the key can sign on it, and otherwise the most recently used chain.

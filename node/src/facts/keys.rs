@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateRef;
 use rules::state::{Chains, EnrolledKey};
-use status::{Allowances, BakerMisses, CycleReadings, DalParticipation, Delegate, KeyFacts};
+use status::{
+    Allowances, BakerMisses, CycleReadings, DalParticipation, Delegate, KeyFacts, SeedNonces,
+};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
@@ -106,6 +108,7 @@ impl Sources<'_> {
             has_no_rights: tally
                 .and_then(|tally| self.cycle_readings(tally))
                 .is_some_and(CycleReadings::has_no_rights),
+            overdue_nonce: tally.and_then(|tally| self.overdue_nonce(tally)),
             denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
@@ -166,6 +169,14 @@ impl Sources<'_> {
         let mut allowances = readings.allowances();
         allowances.dal.take_if(|_| !uses_dal);
         allowances
+    }
+
+    fn overdue_nonce(&self, tally: &Tally) -> Option<(Level, u64)> {
+        let SeedNonces::Overdue { level, deadline_s } = self.cycle_readings(tally)?.seed_nonces?
+        else {
+            return None;
+        };
+        Some((level, deadline_s.checked_sub(self.now_s)?))
     }
 
     fn has_lost_miss_count(&self, tally: &Tally) -> bool {

@@ -19,7 +19,7 @@ pub(crate) struct CyclePosition {
     pub(crate) level: Level,
     pub(crate) cycle: u32,
     /// The number of levels in this cycle before the head.
-    cycle_position: u32,
+    pub(crate) cycle_position: u32,
 }
 
 impl CyclePosition {

@@ -3,6 +3,7 @@
 //! These problems are advisory, because a working cluster can have them for reasons of the baker's
 //! own, such as doing without the DAL.
 
+use crate::phrasing::count_noun;
 use crate::{Allowance, Allowances, Code, KeyFacts, Problem, Severity, manual};
 
 /// Returns at most one problem, because missed attestations take their DAL slots with them.
@@ -43,6 +44,24 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
     ))
 }
 
+pub(super) fn overdue_nonce(key: &KeyFacts) -> Option<Problem> {
+    // Without rights, there are no rewards to lose.
+    let (level, left_s) = key.overdue_nonce.filter(|_| !key.has_no_rights)?;
+    let baker = key.baker()?.address;
+
+    let diagnosis = format!(
+        "Your baker {baker} has not revealed the seed nonce of its block at level {level}, and loses \
+         this cycle's rewards in about {}",
+        count_noun((left_s / 60).max(1), "minute")
+    );
+    let problem = Problem::new(Code::Missed, Severity::Now, diagnosis).with_fix(
+        "Start the baker that baked that block, and its octez-node. It reveals the nonce by itself, \
+         but only from the wallet that it used then. If it has a new host or wallet, stop it, copy \
+         the files whose names end in `_nonces` from the old wallet, and start it again.",
+    );
+    Some(problem.with_aspect("nonce").with_key(key.hash))
+}
+
 /// Reports a key that has attested before, but whose delegate has no rights in this cycle.
 pub(super) fn no_rights(key: &KeyFacts) -> Problem {
     let baker = key
@@ -80,12 +99,22 @@ fn consequence(allowance: Allowance, reward: &str, qualifier: &str) -> String {
 
 /// Answers in one line whether the cycle's rewards are safe, unless nothing is known.
 pub(crate) fn summary(allowances: Allowances) -> Option<String> {
-    let Allowances { attestations, dal } = allowances;
+    let Allowances {
+        attestations,
+        dal,
+        unrevealed_nonce,
+    } = allowances;
+    let rewards = match dal {
+        Some(_) => "attestation and DAL rewards",
+        None => "attestation rewards",
+    };
+    if let Some(level) = unrevealed_nonce {
+        return Some(format!(
+            "This cycle's {rewards} are lost, because the seed nonce of level {level} was not \
+             revealed in time."
+        ));
+    }
     if attestations.is_some_and(|attestations| attestations.is_lost) {
-        let rewards = match dal {
-            Some(_) => "attestation and DAL rewards",
-            None => "attestation rewards",
-        };
         return Some(format!("This cycle's {rewards} are lost."));
     }
 

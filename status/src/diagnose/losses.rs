@@ -24,6 +24,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
     lost_blocks(facts, key)
         .into_iter()
         .chain(missed_by_other_signer(facts, key))
+        .chain(allowance::overdue_nonce(key))
         .chain(allowance::diagnose(key))
         .chain(uncounted(key))
         .collect()

@@ -2,7 +2,8 @@
 //! before it withholds the cycle's rewards.
 //!
 //! The chain pays the attestation rewards in full or not at all, and the DAL rewards likewise. A
-//! baker that fails intermittently can therefore lose them without any long run of misses.
+//! baker that fails intermittently can therefore lose them without any long run of misses. It also
+//! loses both if it fails to reveal a [seed nonce](SeedNonces).
 
 use serde::{Deserialize, Serialize};
 use tezos::Level;
@@ -62,6 +63,9 @@ pub struct Allowances {
     pub attestations: Option<Allowance>,
     /// An estimate, because the DAL's traffic in the rest of the cycle is unknown.
     pub dal: Option<Allowance>,
+    /// The level of a block whose seed nonce wasn't revealed in time, which has lost both rewards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unrevealed_nonce: Option<Level>,
 }
 
 impl Allowances {
@@ -73,6 +77,22 @@ impl Allowances {
     }
 }
 
+/// Whether a baker has revealed the seed nonces of the blocks that it baked in the previous cycle.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SeedNonces {
+    /// It has revealed all of them, if it had any.
+    Revealed,
+    /// The nonce of the block at `level` can still be revealed until the Unix time `deadline_s`.
+    Overdue {
+        level: Level,
+        deadline_s: u64,
+    },
+    Forfeited {
+        level: Level,
+    },
+}
+
 /// What the chain has reported about a baker during one cycle.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CycleReadings {
@@ -82,6 +102,8 @@ pub struct CycleReadings {
     attestations: Option<AttestationSlots>,
     recent_attestations: RecentReadings,
     dal: Option<DalReadings>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed_nonces: Option<SeedNonces>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -102,6 +124,7 @@ impl CycleReadings {
             attestations: None,
             recent_attestations: RecentReadings::default(),
             dal: None,
+            seed_nonces: None,
         }
     }
 
@@ -181,13 +204,24 @@ impl CycleReadings {
             return Allowances::default();
         }
 
+        let unrevealed_nonce = match self.seed_nonces {
+            Some(SeedNonces::Forfeited { level }) => Some(level),
+            Some(SeedNonces::Revealed | SeedNonces::Overdue { .. }) | None => None,
+        };
         let attestations = self.attestation_allowance();
-        let dal = self.dal_allowance().map(|dal| Allowance {
-            // The chain pays DAL rewards only together with attestation rewards.
-            is_lost: dal.is_lost || attestations.is_some_and(|allowance| allowance.is_lost),
-            ..dal
-        });
-        Allowances { attestations, dal }
+
+        // The chain pays DAL rewards only together with attestation rewards.
+        let are_both_lost =
+            unrevealed_nonce.is_some() || attestations.is_some_and(|allowance| allowance.is_lost);
+        let with_losses = |allowance: Allowance| Allowance {
+            is_lost: allowance.is_lost || are_both_lost,
+            ..allowance
+        };
+        Allowances {
+            attestations: attestations.map(with_losses),
+            dal: self.dal_allowance().map(with_losses),
+            unrevealed_nonce,
+        }
     }
 
     fn attestation_allowance(&self) -> Option<Allowance> {

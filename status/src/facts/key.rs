@@ -67,6 +67,8 @@ pub struct KeyFacts {
     pub allowances: Allowances,
     /// Whether the chain has given the key's delegate no rights in this cycle.
     pub has_no_rights: bool,
+    /// The level of a block whose seed nonce is overdue, and the seconds that remain to reveal it.
+    pub overdue_nonce: Option<(Level, u64)>,
     /// The number of pending denunciations of the key's delegate.
     pub denunciations: u32,
     /// Proof that another signer uses the key, and the proof's age in seconds.

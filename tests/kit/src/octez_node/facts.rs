@@ -13,6 +13,8 @@ use super::access_list::{self, DEFAULT_ACCESS_LIST};
 /// The number of levels in a Mainnet cycle.
 pub const CYCLE: u32 = 14_400;
 
+const BLOCKS_PER_COMMITMENT: u32 = 112;
+
 /// How the node misbehaves.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
@@ -80,6 +82,9 @@ pub struct Facts {
     pub rights: Vec<u32>,
     /// The levels that the delegate has baked.
     pub baked: Vec<u32>,
+    /// The levels whose seed nonce hasn't been revealed. If unset, the RPCs for nonces and constants
+    /// fail.
+    pub unrevealed_nonces: Option<Vec<u32>>,
     /// The request count and the bytes in both directions, by last path segment.
     pub traffic: BTreeMap<String, (u64, u64)>,
     pub(super) chain: ChainId,
@@ -113,6 +118,7 @@ impl Facts {
             denunciations: 0,
             rights: Vec::new(),
             baked: Vec::new(),
+            unrevealed_nonces: None,
             traffic: BTreeMap::new(),
             chain,
             stubs: BTreeMap::new(),
@@ -245,6 +251,16 @@ impl Facts {
                 let pendings = Vec::from_iter(pending.map(|key| json!({ "cycle": 9, "pkh": key })));
                 json!({ "active": { "pkh": active }, "pendings": pendings })
             }
+            (_, ["context", "constants"]) if self.unrevealed_nonces.is_some() => json!({
+                "blocks_per_cycle": CYCLE,
+                "blocks_per_commitment": BLOCKS_PER_COMMITMENT,
+                "nonce_revelation_threshold": 400,
+                "minimal_block_delay": "6",
+                "minimal_stake": "6000000000",
+            }),
+            (_, ["context", "nonces", level]) if let Some(unrevealed) = &self.unrevealed_nonces => {
+                nonce(level.parse().unwrap(), block.parse().unwrap(), unrevealed)
+            }
             (_, ["votes", "current_period"]) => {
                 let kind = if self.adoption.is_some() {
                     "adoption"
@@ -266,11 +282,12 @@ impl Facts {
                 .collect(),
             (_, ["metadata"]) => {
                 let is_baked = self.baked.contains(&block.parse().unwrap());
-                let key = match self.baker {
-                    Some((_, key)) if is_baked => key.to_string(),
-                    _ => "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned(),
-                };
-                json!({ "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
+                let stranger = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".parse().unwrap();
+                let (baker, key) = self
+                    .baker
+                    .filter(|_| is_baked)
+                    .unwrap_or((stranger, stranger));
+                json!({ "baker": baker, "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
             }
             (_, ["operations", "0"]) => {
                 let (delegate, key) = self.baker.unzip();
@@ -335,6 +352,18 @@ impl Facts {
             "unprocessed": [],
         })
     }
+}
+
+/// As in protocol 025, a cycle's nonces are kept until the last block of the next one.
+fn nonce(level: u32, block: u32, unrevealed: &[u32]) -> Value {
+    let has_commitment = level % CYCLE % BLOCKS_PER_COMMITMENT == BLOCKS_PER_COMMITMENT - 1;
+    if !has_commitment || level > block || level / CYCLE + 1 < (block + 1) / CYCLE {
+        return json!({});
+    }
+    if level / CYCLE == block / CYCLE || unrevealed.contains(&level) {
+        return json!({ "hash": base58(&[0x45, 0xdc, 0xa9], &[0x4e; 32]) });
+    }
+    json!({ "nonce": "4e".repeat(32) })
 }
 
 fn base58(prefix: &[u8], data: &[u8]) -> String {
