@@ -1,15 +1,21 @@
 //! Reports that the current cycle's rewards are in danger, and describes how much leeway is left.
 //!
-//! These problems are advisory, because a working cluster can have them for reasons of the baker's
-//! own, such as doing without the DAL.
+//! Most of these problems are advisory, because a working cluster can have them for reasons of the
+//! baker's own, such as doing without the DAL. They are urgent only while the attestation rewards are
+//! about to be lost and can still be saved, because an urgent problem hides any outage.
 
 use crate::phrasing::count_noun;
 use crate::{Allowance, Allowances, Code, KeyFacts, Problem, Severity, manual};
+
+/// From this use of an allowance on, the operator hears about it again. The first alert resolves
+/// itself within minutes, and its repetition a day later would come too late.
+const SECOND_ALERT_PERCENT: u32 = 50;
 
 /// Returns at most one problem, because missed attestations take their DAL slots with them.
 pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
     let baker = key.baker()?.address;
     let running_out = |allowance: &Allowance| allowance.is_running_out;
+    let is_half_used = |allowance: &Allowance| allowance.used_percent >= SECOND_ALERT_PERCENT;
 
     if let Some(attestations) = key.allowances.attestations.filter(running_out) {
         let diagnosis = format!(
@@ -22,7 +28,12 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
              problem clears about half an hour after the misses stop.",
             manual::page("missed-level")
         );
-        return Some(advisory(key, "attestations", diagnosis).with_fix(fix));
+        let mut problem = advisory(key, "attestations", diagnosis).with_fix(fix);
+        if is_half_used(&attestations) && !attestations.is_lost {
+            problem.severity = Severity::Now;
+            problem.is_advisory = false;
+        }
+        return Some(problem);
     }
 
     let diagnosis = if key.is_dal_stalled {
@@ -36,7 +47,14 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
             consequence(dal, "DAL", "about ")
         )
     };
-    Some(advisory(key, "dal", diagnosis).with_fix(
+
+    // A new topic alerts anew.
+    let aspect = if key.allowances.dal.as_ref().is_some_and(is_half_used) {
+        "dal_half"
+    } else {
+        "dal"
+    };
+    Some(advisory(key, aspect, diagnosis).with_fix(
         "Check that your DAL node is running and has peers, and that your baker is running and \
          connected to it. A tz4 baker also needs its companion key. This problem clears within 45 \
          minutes once slots are being attested again. If you have turned the DAL off on purpose, \

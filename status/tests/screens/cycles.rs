@@ -2,7 +2,10 @@
 //!
 //! Each test prints its rates. `QUORATE_CYCLES` sets the number of cycles for each case.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::env;
+use std::rc::Rc;
 
 use status::{
     AlertState, AttestationSlots, CycleReadings, DalParticipation, DalSlots, Status, Topic,
@@ -82,12 +85,19 @@ struct Outcome {
     alerts: Vec<(u32, String)>,
     /// The levels at which a problem was reported.
     reported: Vec<u32>,
+    /// The levels at which the problem was urgent.
+    urgent: Vec<u32>,
     /// The missed attestation and DAL slots, up to each level.
     missed: Vec<(u32, u32)>,
     allowed: (u32, u32),
 }
 
 impl Outcome {
+    /// Returns the share of the allowance for attestations that was used at a level.
+    fn used_percent(&self, at: u32) -> u32 {
+        self.missed[usize::try_from(at).unwrap()].0 * 100 / self.allowed.0
+    }
+
     /// Returns whether the first alert had this topic, and came before half of its allowance was gone.
     fn alerted_in_time(&self, expected_topic: &str) -> bool {
         let Some((at, topic)) = self.alerts.first() else {
@@ -103,31 +113,29 @@ impl Outcome {
     }
 }
 
-/// The status for each combination of verdicts, because diagnosing it every minute would be slow.
-struct Statuses([[Status; 2]; 2]);
+/// The status for each verdict on the two allowances, because diagnosing it every minute would be slow.
+#[derive(Default)]
+struct Statuses(RefCell<BTreeMap<[Option<Verdict>; 2], Rc<Status>>>);
+
+/// The used tenths of an allowance, whether it is lost, and whether it is running out.
+type Verdict = (u32, bool, bool);
 
 impl Statuses {
-    fn new() -> Self {
-        let allowance = |is_running_out| status::Allowance {
-            used_percent: 25,
-            is_lost: false,
-            is_running_out,
-        };
-        Self([false, true].map(|attestations| {
-            [false, true].map(|dal| {
-                let mut facts = healthy(3);
-                the_key(&mut facts).allowances.attestations = Some(allowance(attestations));
-                the_key(&mut facts).allowances.dal = Some(allowance(dal));
-                Status::new(facts)
-            })
-        }))
-    }
+    fn of(&self, readings: &CycleReadings, participation: DalParticipation) -> Rc<Status> {
+        let mut allowances = readings.allowances();
+        if let Some(dal) = &mut allowances.dal {
+            dal.is_running_out |= participation.has_stopped();
+        }
+        let verdicts = [allowances.attestations, allowances.dal].map(|allowance| {
+            allowance.map(|it| (it.used_percent / 10, it.is_lost, it.is_running_out))
+        });
 
-    fn of(&self, readings: &CycleReadings, participation: DalParticipation) -> &Status {
-        let allowances = readings.allowances();
-        let [attestations, dal] = [allowances.attestations, allowances.dal]
-            .map(|allowance| allowance.is_some_and(|allowance| allowance.is_running_out));
-        &self.0[usize::from(attestations)][usize::from(dal || participation.has_stopped())]
+        let mut statuses = self.0.borrow_mut();
+        Rc::clone(statuses.entry(verdicts).or_insert_with(|| {
+            let mut facts = healthy(3);
+            the_key(&mut facts).allowances = allowances;
+            Rc::new(Status::new(facts))
+        }))
     }
 }
 
@@ -202,7 +210,9 @@ fn play(
         }
 
         let status = statuses.of(&readings, participation);
-        let is_paused = alerts.pause_reason(status, u64::from(now) * 6000).is_some();
+        let is_paused = alerts
+            .pause_reason(&status, u64::from(now) * 6000)
+            .is_some();
         if is_paused && !was_paused {
             let topic = Topic::of(&status.problems()[0]).to_string();
             outcome.alerts.push((now, topic));
@@ -210,6 +220,9 @@ fn play(
         was_paused = is_paused;
         if !status.warnings.is_empty() {
             outcome.reported.push(now);
+        }
+        if status.not_baking.is_some() {
+            outcome.urgent.push(now);
         }
     }
 
@@ -224,7 +237,7 @@ fn cycles() -> u32 {
 /// Returns the share of seeded cycles for which `check` holds, and prints it.
 #[expect(clippy::print_stdout, reason = "a longer run reports its rates")]
 fn rate(what: &str, case: Case, check: impl Fn(&Statuses, &mut Random) -> bool) -> f64 {
-    let statuses = Statuses::new();
+    let statuses = Statuses::default();
     let mut random = Random(1);
     let passed = (0..cycles()).filter(|_| check(&statuses, &mut random));
 
@@ -288,30 +301,66 @@ fn the_problem_clears_within_45_minutes_of_a_repair_r55() {
 }
 
 #[test]
-fn one_cause_raises_alerts_under_one_topic_r55() {
+fn one_cause_raises_alerts_about_one_reward_r55() {
     for (case, expected) in losing_cases() {
-        let single_topic = rate("had one topic", case, |statuses, random| {
+        let single_topic = rate("named one reward", case, |statuses, random| {
             let outcome = play(case, statuses, random, |_| true);
-            outcome.alerts.iter().all(|(_, topic)| topic == expected)
+            outcome
+                .alerts
+                .iter()
+                .all(|(_, topic)| topic.starts_with(expected))
         });
         assert!(single_topic >= 0.95, "{case:?}: {single_topic}");
     }
 }
 
+#[test]
+fn a_lasting_fault_is_urgent_from_half_of_the_allowance_until_the_rewards_are_lost_r55() {
+    let cases = losing_cases().into_iter();
+    for (case, _) in cases.filter(|(_, topic)| *topic == "missed/attestations") {
+        let was_urgent = rate("was urgent", case, |statuses, random| {
+            let began = random.below(HOUR);
+            let outcome = play(case, statuses, random, |now| now >= began);
+
+            // While octez-node is down, the last reading is a few minutes old.
+            let is_justified = |at: &u32| {
+                outcome.used_percent(*at) >= 50 && outcome.used_percent(at - 5 * MINUTE) <= 100
+            };
+            assert!(outcome.urgent.iter().all(is_justified), "{case:?}");
+
+            let is_in_time = outcome
+                .urgent
+                .first()
+                .is_some_and(|at| outcome.used_percent(*at) < 60);
+            is_in_time && outcome.urgent.len() > 6 * 60
+        });
+        assert!(was_urgent >= 0.95, "{case:?}: {was_urgent}");
+    }
+}
+
 /// A baker with few slots can go half an hour without a miss by chance, which looks like a repair.
 #[test]
-fn a_large_baker_is_alerted_once_for_a_fault_and_once_for_its_relapse_r55() {
-    let statuses = Statuses::new();
+fn a_large_baker_is_alerted_for_a_fault_for_its_relapse_and_at_half_of_the_allowance_r55() {
+    let statuses = Statuses::default();
     let large_bakers = losing_cases()
         .into_iter()
         .filter(|(case, _)| case.baker_size > 1.0);
 
     for (case, topic) in large_bakers {
-        let is_faulty = |now| !(8 * HOUR..10 * HOUR).contains(&now);
-        let outcome = play(case, &statuses, &mut Random(1), is_faulty);
+        let first_alert = play(case, &statuses, &mut Random(1), |_| true).alerts[0].0;
+        let repaired = first_alert..first_alert + 2 * HOUR;
+        let outcome = play(case, &statuses, &mut Random(1), |now| {
+            !repaired.contains(&now)
+        });
 
-        let topics = Vec::from_iter(outcome.alerts.iter().map(|(_, topic)| topic));
-        assert_eq!(topics, [topic, topic], "{case:?}");
+        // One more alert says that the attestation rewards are lost.
+        let alerts = outcome
+            .alerts
+            .iter()
+            .filter(|(at, _)| outcome.used_percent(*at) < 100);
+        let at_half = topic.replace("dal", "dal_half");
+        let topics = Vec::from_iter(alerts.map(|(_, topic)| topic));
+        assert_eq!(topics, [topic, topic, &at_half], "{case:?}");
     }
 }
 
