@@ -24,6 +24,7 @@ mod policies;
 mod readiness;
 mod refusals;
 pub(crate) mod registration;
+mod rights;
 mod settings;
 mod shares;
 mod storage;

@@ -18,7 +18,9 @@ use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-pub use self::allowance::{Allowance, Allowances, AttestationSlots, CycleReadings, SeedNonces};
+pub use self::allowance::{
+    Allowance, Allowances, AttestationSlots, CycleReadings, LowBakingPower, SeedNonces,
+};
 pub use self::dal::{DalParticipation, DalSlots};
 pub use self::key::{Activation, Delegate, DelegateKey, KeyFacts};
 pub use self::misses::{BakerMisses, LostBlocks, RecentMisses};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rules::change::RECENT_LEVELS;
-use status::{CycleReadings, Delegate, DelegateKey};
+use status::{CycleReadings, Delegate, DelegateKey, LowBakingPower};
 use tezos::message::is_known_protocol;
 use tezos::{Level, PublicKeyHash};
 use tokio::sync::{Mutex, OnceCell};
@@ -22,7 +22,7 @@ use crate::octez_node::{OctezError, OctezNode};
 /// How long to wait before retrying an RPC that is expensive or usually blocked.
 const RETRY_MINUTES: u32 = 60;
 
-/// How often to refresh the delegate's registration and DAL participation, and upcoming protocols.
+/// How often to refresh the delegate's registration, power and DAL participation, and upcoming protocols.
 pub(crate) const REFRESH_MINUTES: u32 = 5;
 
 /// The responses and retry timers that a leader keeps for one key during one cycle.
@@ -69,6 +69,7 @@ pub(super) struct Poll<'a> {
 pub(super) struct SharedResponses {
     protocols: OnceCell<ScheduledProtocols>,
     cycle_length: OnceCell<Option<u32>>,
+    minimal_baking_power: OnceCell<Option<u64>>,
     keys_by_baker: Mutex<BTreeMap<PublicKeyHash, Option<Vec<DelegateKey>>>>,
     attesters: Mutex<BTreeMap<Level, Result<Option<Attesters>, OctezError>>>,
 }
@@ -123,11 +124,15 @@ impl Poll<'_> {
             }
         }
 
+        let active_delegate = key.active_delegate(tally);
         let readings = tally
             .cycle_readings
             .get_or_insert_with(|| CycleReadings::new(self.position.cycle_start()));
         if is_due && readings.length.is_none() {
             readings.length = self.cycle_length().await;
+        }
+        if is_due && let Some(delegate) = active_delegate {
+            self.refresh_baking_power(delegate, readings).await;
         }
 
         // Polls pause while octez-node is down. If we counted them, one that keeps failing would
@@ -151,6 +156,20 @@ impl Poll<'_> {
     async fn cycle_length(&self) -> Option<u32> {
         let fetch = || async { self.node.cycle_length().await.ok() };
         *self.shared.cycle_length.get_or_init(fetch).await
+    }
+
+    /// A failed RPC leaves the cycle's previous answer in place.
+    async fn refresh_baking_power(&self, delegate: PublicKeyHash, readings: &mut CycleReadings) {
+        let fetch = || async { self.node.minimal_baking_power().await.ok() };
+        if let Ok(mutez) = self.node.baking_power(delegate).await
+            && let Some(minimum_mutez) = *self.shared.minimal_baking_power.get_or_init(fetch).await
+        {
+            let power = LowBakingPower {
+                mutez,
+                minimum_mutez,
+            };
+            readings.low_baking_power = (mutez < minimum_mutez).then_some(power);
+        }
     }
 
     async fn scheduled_protocols(&self) -> ScheduledProtocols {

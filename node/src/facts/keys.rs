@@ -108,6 +108,7 @@ impl Sources<'_> {
             has_no_rights: tally
                 .and_then(|tally| self.cycle_readings(tally))
                 .is_some_and(CycleReadings::has_no_rights),
+            low_baking_power: tally.and_then(|tally| self.cycle_readings(tally)?.low_baking_power),
             overdue_nonce: tally.and_then(|tally| self.overdue_nonce(tally)),
             denunciations: self.records.denunciations(hash),
             other_signer: self

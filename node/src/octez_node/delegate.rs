@@ -11,7 +11,7 @@ use status::{AttestationSlots, DalSlots};
 use tezos::{Level, PublicKeyHash};
 
 use super::attestations::{lacks_metadata, signed_by};
-use super::{HEAD, OctezError, OctezNode};
+use super::{HEAD, OctezError, OctezNode, deserialize_int64};
 
 /// The head, and its place in the cycle.
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -42,6 +42,14 @@ impl CyclePosition {
 #[derive(Deserialize)]
 struct Constants {
     blocks_per_cycle: u32,
+}
+
+#[derive(Deserialize)]
+struct Mutez(#[serde(deserialize_with = "deserialize_int64")] u64);
+
+#[derive(Deserialize)]
+struct StakeConstants {
+    minimal_stake: Mutez,
 }
 
 /// A delegate's attestations in the current cycle.
@@ -105,6 +113,18 @@ impl OctezNode {
     pub(crate) async fn cycle_length(&self) -> Result<u32, OctezError> {
         let constants: Constants = self.get(&format!("{HEAD}/context/constants")).await?;
         Ok(constants.blocks_per_cycle)
+    }
+
+    /// Returns the baking power in mutez that a delegate needs for rights.
+    pub(crate) async fn minimal_baking_power(&self) -> Result<u64, OctezError> {
+        let constants: StakeConstants = self.get(&format!("{HEAD}/context/constants")).await?;
+        Ok(constants.minimal_stake.0)
+    }
+
+    /// Returns the baking power in mutez that a delegate would have if the cycle ended now.
+    pub(crate) async fn baking_power(&self, delegate: PublicKeyHash) -> Result<u64, OctezError> {
+        let path = format!("{HEAD}/context/delegates/{delegate}/baking_power");
+        Ok(self.get::<Mutez>(&path).await?.0)
     }
 
     pub(crate) async fn attestation_counts(

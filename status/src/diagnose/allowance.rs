@@ -80,23 +80,7 @@ pub(super) fn overdue_nonce(key: &KeyFacts) -> Option<Problem> {
     Some(problem.with_aspect("nonce").with_key(key.hash))
 }
 
-/// Reports a key that has attested before, but whose delegate has no rights in this cycle.
-pub(super) fn no_rights(key: &KeyFacts) -> Problem {
-    let baker = key
-        .delegate
-        .as_ref()
-        .map_or(key.hash, |delegate| delegate.address);
-
-    let diagnosis = format!("Your baker {baker} has no rights in this cycle, so it earns nothing");
-    advisory(key, "rights", diagnosis).with_fix(
-        "The chain gives rights only to an active baker with 6,000 tez of baking power, 600 of them \
-         staked. Delegated tez count for a third. If your baker is below that, stake more. Rights \
-         return two full cycles after you have done so or have reactivated the baker, so keep it \
-         running.",
-    )
-}
-
-fn advisory(key: &KeyFacts, aspect: &'static str, diagnosis: String) -> Problem {
+pub(super) fn advisory(key: &KeyFacts, aspect: &'static str, diagnosis: String) -> Problem {
     let problem = Problem {
         is_advisory: true,
         ..Problem::new(Code::Missed, Severity::Soon, diagnosis)

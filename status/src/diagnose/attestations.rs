@@ -17,8 +17,8 @@
 use tezos::{Kind, Level};
 
 use super::activation::activation_notice;
-use super::allowance;
 use super::refusals::may_be_foreign;
+use super::rights;
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::duration;
 use crate::{
@@ -104,7 +104,7 @@ impl Activity {
 pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
-        Activity::WithoutRights => return Some(allowance::no_rights(key)),
+        Activity::WithoutRights => return Some(rights::no_rights(key)),
         Activity::Stopped => true,
         // An observation period is shorter than a prolonged gap, so the first level is probably
         // wrong.

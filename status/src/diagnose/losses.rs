@@ -4,9 +4,9 @@
 //!
 //! **Invariant:** health describes the baker, not only the keys in this cluster.
 
-use super::allowance;
 use super::attestations::{ALERT_MINUTES, ALERT_MISSES, WARNING_MISSES};
 use super::delegate::diagnose_needed_keys;
+use super::{allowance, rights};
 use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
 
 /// Every baker loses a block now and then, but not this many in a row.
@@ -26,6 +26,7 @@ pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
         .chain(missed_by_other_signer(facts, key))
         .chain(allowance::overdue_nonce(key))
         .chain(allowance::diagnose(key))
+        .chain(rights::low_power(key))
         .chain(uncounted(key))
         .collect()
 }

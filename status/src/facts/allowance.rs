@@ -93,6 +93,13 @@ pub enum SeedNonces {
     },
 }
 
+/// A baker's current baking power, which is too low for rights in a future cycle.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct LowBakingPower {
+    pub mutez: u64,
+    pub minimum_mutez: u64,
+}
+
 /// What the chain has reported about a baker during one cycle.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CycleReadings {
@@ -104,6 +111,8 @@ pub struct CycleReadings {
     dal: Option<DalReadings>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed_nonces: Option<SeedNonces>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub low_baking_power: Option<LowBakingPower>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -125,6 +134,7 @@ impl CycleReadings {
             recent_attestations: RecentReadings::default(),
             dal: None,
             seed_nonces: None,
+            low_baking_power: None,
         }
     }
 

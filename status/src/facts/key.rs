@@ -6,7 +6,7 @@ use rules::state::{KeyRole, Policy};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use super::allowance::Allowances;
+use super::allowance::{Allowances, LowBakingPower};
 use super::misses::{BakerMisses, LostBlocks, RecentMisses};
 use crate::{KeyHistory, OtherSignerProof, OwnKey, RejectionStats};
 
@@ -67,6 +67,7 @@ pub struct KeyFacts {
     pub allowances: Allowances,
     /// Whether the chain has given the key's delegate no rights in this cycle.
     pub has_no_rights: bool,
+    pub low_baking_power: Option<LowBakingPower>,
     /// The level of a block whose seed nonce is overdue, and the seconds that remain to reveal it.
     pub overdue_nonce: Option<(Level, u64)>,
     /// The number of pending denunciations of the key's delegate.

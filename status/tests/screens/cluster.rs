@@ -74,6 +74,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         is_dal_stalled: false,
         allowances: Allowances::default(),
         has_no_rights: false,
+        low_baking_power: None,
         overdue_nonce: None,
         delegate_keys_error: None,
         denunciations: 0,
