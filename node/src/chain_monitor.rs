@@ -19,6 +19,7 @@ mod misses;
 mod nonces;
 mod participation;
 mod poll;
+mod rewards;
 mod rule;
 mod stall;
 mod stopping;

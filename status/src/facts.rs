@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
 pub use self::allowance::{
-    Allowance, Allowances, AttestationSlots, CycleReadings, LowBakingPower, SeedNonces,
+    Allowance, Allowances, AttestationSlots, CycleReadings, CycleRewards, LowBakingPower,
+    SeedNonces,
 };
 pub use self::dal::{DalParticipation, DalSlots};
 pub use self::key::{Activation, Delegate, DelegateKey, KeyFacts};

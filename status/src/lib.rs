@@ -32,8 +32,9 @@ pub use diagnose::{
 };
 pub use facts::{
     Activation, Allowance, Allowances, AttestationSlots, BLOCK_TIME_S, BakerMisses, CycleReadings,
-    DalParticipation, DalSlots, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks, LowBakingPower,
-    NodeFacts, NodeReport, RecentMisses, Role, SeedNonces, StuckReason, UnreachableReason,
+    CycleRewards, DalParticipation, DalSlots, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks,
+    LowBakingPower, NodeFacts, NodeReport, RecentMisses, Role, SeedNonces, StuckReason,
+    UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Reason, Severity};

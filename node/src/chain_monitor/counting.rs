@@ -13,6 +13,7 @@ use std::time::Duration;
 use raft_store::replica::Replica;
 use raft_store::state_machine::StateRef;
 use rules::state::EnrolledKey;
+use status::CycleRewards;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ use super::nonces::NonceWatch;
 use super::participation::{Misses, Participation, Unusable};
 use super::poll::{CycleCache, Poll, SharedResponses};
 use super::stall::StallDetector;
-use super::{ChainMonitor, blocks};
+use super::{ChainMonitor, blocks, rewards};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::hello::SharedRecords;
@@ -169,7 +170,7 @@ impl<'a> Counter<'a> {
         tally.earliest_attestation = tally.earliest_attestation.or(key.last_attestation);
         tally.set_time(now_s);
         if tally.period != previous.period {
-            miss_log::totals(&previous, hash);
+            miss_log::totals(&previous, hash, CycleRewards::default());
         }
         self.update_from_chain(&mut tally, &key, poll).await;
 
@@ -285,7 +286,8 @@ impl<'a> Counter<'a> {
         tally
             .attestations
             .end_at(last_level, &key.attestations.levels());
-        miss_log::totals(tally, key.hash);
+        let rewards = rewards::of_finished_cycle(poll, tally).await;
+        miss_log::totals(tally, key.hash, rewards.unwrap_or_default());
     }
 
     async fn count_blocks(

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raft_store::state_machine::GrantHistory;
-use status::{Attribution, RejectionStats};
+use status::{Attribution, CycleRewards, RejectionStats};
 use tezos::{Kind, Level, PublicKeyHash};
 
 use super::activity::KeyActivity;
@@ -145,7 +145,7 @@ impl MissLog {
 }
 
 /// Logs the counts of a period that has ended. Figures that are unknown are left out.
-pub(super) fn totals(tally: &Tally, key: PublicKeyHash) {
+pub(super) fn totals(tally: &Tally, key: PublicKeyHash, rewards: CycleRewards) {
     let (cycle, message) = match tally.period {
         TallyPeriod::Cycle(cycle) => (Some(cycle), "totals for the cycle"),
         TallyPeriod::Date(_) => (None, "totals for the day"),
@@ -159,6 +159,10 @@ pub(super) fn totals(tally: &Tally, key: PublicKeyHash) {
         missed_attestations = cycle.and(tally.missed).map(|missed| missed.levels),
         blocks = tally.blocks.count,
         missed_blocks = tally.blocks_missed,
+        allowance_used_percent = rewards.used_percent,
+        unrevealed_nonce = rewards.unrevealed_nonce.map(Level::get),
+        lost = rewards.is_lost,
+        dal_lost = rewards.is_dal_lost,
         complete = !tally.is_partial,
         "{message}"
     );

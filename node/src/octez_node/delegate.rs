@@ -137,15 +137,27 @@ impl OctezNode {
         .await
     }
 
-    /// Returns how many attestations a delegate had missed in its cycle when `block` was the head.
+    /// Returns a delegate's attestations in its cycle when `block` was the head.
+    pub(crate) async fn attestation_counts_at(
+        &self,
+        delegate: PublicKeyHash,
+        block: Level,
+    ) -> Result<AttestationCounts, OctezError> {
+        self.get(&format!(
+            "/chains/main/blocks/{block}/context/delegates/{delegate}/participation"
+        ))
+        .await
+    }
+
     pub(crate) async fn missed_levels_at(
         &self,
         delegate: PublicKeyHash,
         block: Level,
     ) -> Result<u32, OctezError> {
-        let path =
-            format!("/chains/main/blocks/{block}/context/delegates/{delegate}/participation");
-        Ok(self.get::<AttestationCounts>(&path).await?.missed_levels)
+        Ok(self
+            .attestation_counts_at(delegate, block)
+            .await?
+            .missed_levels)
     }
 
     /// Returns a delegate's DAL slots as of `block`, which must belong to `cycle`.

@@ -77,6 +77,17 @@ impl Allowances {
     }
 }
 
+/// How a cycle has ended for a baker. Each figure is `None` if it is unknown or doesn't apply.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct CycleRewards {
+    /// The used share of the allowance for attestations.
+    pub used_percent: Option<u32>,
+    pub unrevealed_nonce: Option<Level>,
+    /// Whether the attestation rewards are lost.
+    pub is_lost: Option<bool>,
+    pub is_dal_lost: Option<bool>,
+}
+
 /// Whether a baker has revealed the seed nonces of the blocks that it baked in the previous cycle.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -231,6 +242,40 @@ impl CycleReadings {
             attestations: attestations.map(with_losses),
             dal: self.dal_allowance().map(with_losses),
             unrevealed_nonce,
+        }
+    }
+
+    /// Judges the cycle by its final counts. One known cause shows that a reward is lost, but it counts
+    /// as paid only if every condition is known to hold.
+    pub fn rewards(
+        &self,
+        attestations: Option<AttestationSlots>,
+        dal: Option<DalSlots>,
+    ) -> CycleRewards {
+        let allowances = self.allowances();
+        let used_percent = attestations.and_then(|slots| percent(slots.missed, slots.allowed));
+
+        let has_lost = allowances.unrevealed_nonce.is_some()
+            || attestations
+                .or(self.attestations)
+                .is_some_and(|slots| slots.missed > slots.allowed);
+        let is_known = used_percent.is_some() && self.seed_nonces == Some(SeedNonces::Revealed);
+        let is_lost = (has_lost || is_known).then_some(has_lost);
+
+        let is_dal_lost = dal.and_then(|slots| {
+            let missed = u64::from(slots.attestable.saturating_sub(slots.attested));
+            let allowed = u64::from(slots.attestable).saturating_mul(DAL_ALLOWED_PERCENT) / 100;
+            if slots.is_denounced || missed > allowed {
+                Some(true)
+            } else {
+                is_lost
+            }
+        });
+        CycleRewards {
+            used_percent,
+            unrevealed_nonce: allowances.unrevealed_nonce,
+            is_lost,
+            is_dal_lost,
         }
     }
 

@@ -8,7 +8,8 @@ use std::env;
 use std::rc::Rc;
 
 use status::{
-    AlertState, AttestationSlots, CycleReadings, DalParticipation, DalSlots, Status, Topic,
+    AlertState, AttestationSlots, CycleReadings, DalParticipation, DalSlots, SeedNonces, Status,
+    Topic,
 };
 
 use crate::cluster::{healthy, level, the_key};
@@ -426,6 +427,43 @@ fn dal_rewards_are_lost_only_with_the_attestation_rewards_or_by_a_denunciation()
 
         let allowance = readings.allowances().dal.unwrap();
         assert_eq!((allowance.used_percent, allowance.is_lost), (199, is_lost));
+    }
+}
+
+#[test]
+fn a_finished_cycle_counts_as_paid_only_if_every_condition_is_known_r56() {
+    let forfeited = Some(SeedNonces::Forfeited { level: level(7) });
+    let revealed = Some(SeedNonces::Revealed);
+
+    for (last_polled, in_the_end, seed_nonces, is_lost) in [
+        (130, Some(137), revealed, Some(false)),
+        (130, Some(138), revealed, Some(true)),
+        (130, Some(137), forfeited, Some(true)),
+        (130, Some(137), None, None),
+        (130, None, revealed, None),
+        (138, None, None, Some(true)),
+    ] {
+        let mut readings = readings_with(last_polled);
+        readings.seed_nonces = seed_nonces;
+        let attestations = in_the_end.map(|missed| AttestationSlots {
+            expected: 409,
+            allowed: 137,
+            missed,
+        });
+
+        for (attested, is_dal_lost) in [(64, is_lost), (63, Some(true))] {
+            let dal = DalSlots {
+                attested,
+                attestable: 100,
+                ..DalSlots::default()
+            };
+            let rewards = readings.rewards(attestations, Some(dal));
+            assert_eq!(
+                (rewards.is_lost, rewards.is_dal_lost),
+                (is_lost, is_dal_lost),
+                "{readings:?}"
+            );
+        }
     }
 }
 
