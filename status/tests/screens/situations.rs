@@ -726,7 +726,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("a hardware signer that others can reach", |facts| {
         let error = "The signer at unix:/run/signer is open to every user on this host.".to_owned();
-        facts.nodes[0].facts.diagnostics.faults = vec![status::Fault::OpenSigner { error }]
+        facts.nodes[0].facts.diagnostics.faults = vec![Fault::OpenSigner { error }]
     }),
     ("a key without authorized keys", |facts| {
         the_key(facts).policy.authorized_keys.clear()

@@ -40,7 +40,7 @@ impl Fixture {
 
     /// Polls at this position in the second cycle.
     async fn poll(&mut self, position: u32) -> Option<SeedNonces> {
-        let level = CYCLE + position;
+        let level = CYCLE.saturating_add(position);
         self.chain.facts().level = level;
         let node: OctezNode = self.chain.head().parse().unwrap();
         let position = json!({ "level": level, "cycle": 1, "cycle_position": position });
