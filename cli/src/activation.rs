@@ -28,7 +28,7 @@ use node::octez_node::OctezNode;
 use rules::change::{self, ChainViews, Effect, Evidence, Intent, Objection, Resume};
 use rules::command::OperatorCommand;
 use rules::state::State;
-use tezos::PublicKeyHash;
+use tezos::{ChainId, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::clearance::Clearance;
@@ -135,7 +135,7 @@ impl Preflight {
                 return Ok(Clearance {
                     keys: keys.iter().copied().collect(),
                     chains,
-                    monitored_chain: self.config.monitored_chain(),
+                    monitored_chain: self.monitored_chain(keys).await,
                     intent: self.intent,
                 });
             }
@@ -210,7 +210,10 @@ impl Preflight {
         clearance: &mut Clearance,
         commands: &[OperatorCommand],
     ) -> Result<(Vec<Effect>, Evidence)> {
-        let _progress = Progress::start("Waiting to see whether the other signer has stopped");
+        let _progress = Progress::countdown(
+            "Waiting to see whether the other signer has stopped",
+            OTHER_SIGNER_TIMEOUT,
+        );
         let start = Instant::now();
 
         loop {
@@ -250,6 +253,15 @@ impl Preflight {
         }
     }
 
+    /// Returns the chain on which the nodes would watch an observation period of these keys.
+    async fn monitored_chain(&self, keys: &[PublicKeyHash]) -> Option<ChainId> {
+        let chain = self.config.monitored_chain().filter(|_| !keys.is_empty())?;
+        why_unmonitored(&self.config, chain)
+            .await
+            .is_none()
+            .then_some(chain)
+    }
+
     async fn clear_effects(&mut self, effects: &[Effect], state: &State) -> Result<Clearance> {
         let opened: Vec<_> = effects
             .iter()
@@ -279,7 +291,7 @@ impl Preflight {
             };
             if let Err(error) = result {
                 output::danger(&format!(
-                    "cannot confirm these levels on the chain, so check them yourself: {}",
+                    "cannot confirm these levels on the chain: {}",
                     error.message
                 ));
             }
@@ -453,6 +465,21 @@ impl Preflight {
     const fn response_to(&self, hazard: &Hazard) -> Response {
         policy::respond(hazard, self.entry_point, self.operator)
     }
+}
+
+/// Returns why the chain monitor wouldn't watch an observation period on `chain`, if it wouldn't. It
+/// always uses the octez-node in `node.toml`, whichever one a command is given.
+pub(crate) async fn why_unmonitored(config: &Config, chain: ChainId) -> Option<String> {
+    let Some(octez_node) = config
+        .octez_node
+        .as_ref()
+        .filter(|node| node.chain() == chain)
+    else {
+        return Some(format!("there is no `octez_node` for {chain} in node.toml"));
+    };
+
+    let _progress = Progress::start("Checking the nodes' octez-node");
+    octez_node.head().await.err().map(|error| error.message)
 }
 
 /// Commands that the rules refuse have no effect. Committing them reports the refusal.

@@ -363,7 +363,6 @@ fn assert_limits_documented() {
     assert!(limits.contains(&format!("entries up to {} ", rules::command::FORMAT)));
 }
 
-/// Node 3 uses HTTPS, which has its own metric.
 fn use_octez_node(node: &NodeProcess) {
     let settings = fs::read_to_string(node.config()).unwrap();
     fs::write(
@@ -373,6 +372,7 @@ fn use_octez_node(node: &NodeProcess) {
     .unwrap();
 }
 
+/// Node 3 uses HTTPS, which has its own metric.
 fn use_https(node: &NodeProcess) {
     if node.id() != 3 {
         return;

@@ -80,6 +80,7 @@ by_hand() {
 	start_chain
 	on baker '. /chain/way; timeout 120 systemctl restart $BAKER'
 	eventually baker 'grep -q " quorate$" /chain/baked'
+	move_key_offline
 	reboot_and_stop_baker
 }
 
@@ -110,6 +111,8 @@ connect_container() {
 	grep -E '^ +(install|octez-client) ' "$dir/out" | with_wallet_shell wallet_shell
 	on baker '! quorate check' | grep 'Not connected yet'
 	on baker '. /chain/way; systemctl start $BAKER'
+	eventually baker 'grep -q " quorate$" /chain/baked'
+	move_key_offline
 	url=http://10.0.0.10:6732
 }
 
@@ -152,6 +155,18 @@ in_terminal() { # in_terminal MACHINE COMMAND: answers its question with yes
 	{ (sleep 1 && echo yes) || true; } | on "$1" "script -qefc '$2' /dev/null"
 }
 
+# If `connect` has no secret key to save, it rejects the first answer and asks again.
+connect_in_terminal() {
+	{ (sleep 1 && echo /media/usb && sleep 2 && echo yes) || true; } | on baker "script -qefc '$1' /dev/null"
+}
+
+# A script, or the commands for a container, leave the secret key in the wallet's backup.
+move_key_offline() {
+	local file
+	file=$(on baker '! quorate check' | grep -oE -m 1 '/[^ ]*/before-quorate-1/secret_keys')
+	on baker "shred -u $file"
+}
+
 # Only the peer and RPC rules from install.md, so that `connect` must report the baker's.
 firewalls() {
 	local machine
@@ -181,11 +196,11 @@ with_setup() {
 	line=$(shown 'quorate connect 10.*')
 	# A tired person opens the ports of one node, then those of the others.
 	[ "$way" != firewalls ] || for some in n1 'n2 n3'; do
-		if in_terminal baker "$line" | tee "$dir/out"; then return 1; fi
+		if connect_in_terminal "$line" | tee "$dir/out"; then return 1; fi
 		[ "$(grep -c 'ufw allow' "$dir/out")" = 1 ]
 		for machine in $some; do on "$machine" "$(grep -o 'ufw allow.*7201' "$dir/out")"; done
 	done
-	if [ "$way" = container ]; then connect_container; else in_terminal baker "$line"; fi
+	if [ "$way" = container ]; then connect_container; else connect_in_terminal "$line"; fi
 	eventually baker 'set -o pipefail; quorate check | grep "^Connected: "'
 	request_secret=$(client show address quorate-requests -S | sed -n 's/^Secret Key: //p')
 	for machine in n1 n2 n3; do in_terminal $machine "$(step 5)"; done

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use test_kit::wait_for_blocking;
 
-/// Generous, because some commands wait half a minute for a node.
-pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Generous, because some commands wait 90 seconds for another signer to stop.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long to wait at an unknown prompt before pressing Ctrl-C.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(3);

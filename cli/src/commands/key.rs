@@ -127,7 +127,7 @@ pub(super) enum Command {
     /// Resume signing with a disabled key
     ///
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
-    /// for another signer with the same key. That takes the chain head, from `octez_node` in node.toml or
+    /// for another signer with the same key. This requires the chain head, from `octez_node` in node.toml or
     /// from `--head`. Only a key that can't have a period on that chain resumes immediately.
     #[command(after_help = examples::ENABLE)]
     Enable(change::EnableArgs),

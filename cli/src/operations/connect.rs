@@ -234,6 +234,8 @@ impl Connect {
                         .await;
             }
 
+            drop(progress);
+
             let migrated_keys = wallets.migrated_keys(&keys);
             let plan = Plan::new(
                 &targets?,
@@ -244,7 +246,6 @@ impl Connect {
                 self.prompt,
             )
             .await?;
-            drop(progress);
 
             if wallets.is_guess && !plan.changes.is_empty() {
                 warn_about_guessed_wallet();

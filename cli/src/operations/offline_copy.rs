@@ -47,8 +47,7 @@ pub(super) fn check_is_durable(dir: &Path) -> Result<()> {
 /// survive a reboot.
 pub(super) fn warn_if_at_risk(dir: &Path, data_dir: &Path) {
     let risk = durability::check(dir).err();
-    let own_devices = [data_dir, Path::new("/")].map(device_of);
-    let is_on_own_disk = device_of(dir).is_some_and(|device| own_devices.contains(&Some(device)));
+    let is_on_own_disk = is_on_own_disk(dir, data_dir);
 
     // On the node's own disk, a mere doubt adds nothing to the second warning.
     if let Some(risk) = risk.filter(|_| !is_on_own_disk) {
@@ -65,6 +64,13 @@ pub(super) fn warn_if_at_risk(dir: &Path, data_dir: &Path) {
             dir.display()
         ));
     }
+}
+
+/// Returns whether `dir` is on the root file system or that of `local_dir`, as it is if the removable
+/// storage isn't mounted.
+pub(super) fn is_on_own_disk(dir: &Path, local_dir: &Path) -> bool {
+    let own_devices = [local_dir, Path::new("/")].map(device_of);
+    device_of(dir).is_some_and(|device| own_devices.contains(&Some(device)))
 }
 
 /// Identifies the file system on which a directory is, or would be created.

@@ -23,3 +23,12 @@
       ansible.builtin.fail:
         msg: "{{ serious + ['Run `quorate check` on this host to see the fixes.'] }}"
       when: serious | length > 0
+
+    - name: Point out a secret key that is left on the baker host
+      ansible.builtin.debug:
+        msg: "{{ [item.what, item.next] + item.commands }}"
+      loop: >-
+        {{ (verdict.stdout | from_json).reports | map(attribute='findings') | flatten |
+           selectattr('code', 'eq', 'secret_in_backup') | list }}
+      loop_control:
+        label: "{{ item.code }}"

@@ -17,7 +17,7 @@ pub struct Evidence {
     pub stops: StopRecords,
     /// The keys that another cluster with a quorum claims to have enabled.
     pub claimed_elsewhere: BTreeSet<PublicKeyHash>,
-    /// The chain that the chain monitor watches, if `octez_node` is set.
+    /// The chain that the chain monitor watches, if it has a working `octez_node`.
     pub monitored_chain: Option<ChainId>,
 }
 

@@ -6,7 +6,7 @@ use rules::policy::can_bake_safely;
 use rules::state::Chains;
 use tezos::Kind;
 
-use crate::phrasing::explain_tz3_risk;
+use crate::phrasing::{explain_tz3_risk, rotation_command};
 use crate::{Code, Facts, KeyFacts, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts) -> impl Iterator<Item = Problem> {
@@ -56,7 +56,7 @@ fn tz3_bakes(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
                 "Once another key bakes for you, run `quorate key edit {hash} --remove-kind \
                  block`. To create one, with its offline copy in DIR, run this on a node"
             ),
-            "quorate key rotate DIR --generate",
+            rotation_command(key.baker().map(|baker| baker.address)),
         ),
     )
 }

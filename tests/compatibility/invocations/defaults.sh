@@ -33,10 +33,16 @@ declare_key() {
 	printf '[[key]]\npublic_key = "%s"\nchains.%s = 2000\n%s\n' "$public" $chain "$1" >keys.toml
 }
 
+enroll_again() {
+	expect 0 "${q[@]}" key disable "$1" --yes
+	expect 0 "${q[@]}" key enroll "$1" --chain $chain=2000 --override-stop --yes
+}
+
 # Authorized keys
 setup=(setup --address 10.0.0.1 --octez-node 127.0.0.1 --baker "$key" --secret-key-file secret --yes)
 expect 64 "${q[@]}" "${setup[@]}"
 printed 'connect --request-key'
+expect 0 "${q[@]}" setup --no-key --yes
 expect 64 "${q[@]}" key add --baker $key --yes
 printed 'connect --request-key'
 expect 64 "${q[@]}" key rotate first-keys --generate --password-file strong --yes
@@ -46,7 +52,7 @@ printed 'connect --request-key'
 
 expect 0 "${q[@]}" "${setup[@]}" --authorized-key $authorized_key
 expect 0 "${q[@]}" "${setup[@]}"
-expect 0 "${q[@]}" key enroll $key --chain $chain=2000 --yes
+enroll_again $key
 has_setting $key $authorized_key
 
 expect 0 "${q[@]}" key rotate new-keys --generate --password-file strong --yes
@@ -66,7 +72,7 @@ expect 1 grep -q open_key <<<"$(cat stdout)"
 declare_key 'authorized_keys = []'
 expect 0 "${q[@]}" key apply keys.toml --yes
 eventually sh -c "${q[*]} status --json | grep open_key"
-expect 0 "${q[@]}" key enroll "$new" --chain $chain=2000 --yes
+enroll_again "$new"
 
 # A key that the chain lists for our baker inherits its list, even in the commands that don't name a baker.
 new_key ed25519
@@ -79,7 +85,7 @@ consensus_key=$new
 new_key p256
 echo "$new" >"consensus-key-of-$new"
 expect 64 "${q[@]}" key add --baker "$new" --authorized-key $authorized_key --yes
-printed 'is a tz3 key'
+printed "key rotate DIR --generate --baker $new"
 declare_key "authorized_keys = ['$authorized_key']"
 expect 64 "${q[@]}" key apply keys.toml --yes
 printed 'kinds = ['
@@ -91,7 +97,7 @@ eventually sh -c "${q[*]} status --json | grep tz3_bakes"
 
 expect 0 "${q[@]}" key edit "$new" --remove-kind block --yes
 expect 0 "${q[@]}" key apply keys.toml --yes
-expect 0 "${q[@]}" key enroll "$new" --chain $chain=2000 --yes
+enroll_again "$new"
 has_setting "$new" 'kinds: preattestation'
 
 new_key p256
@@ -107,14 +113,22 @@ expect 64 quorate key split --nodes 1,2,3 --password-file strong --out memory/sp
 expect 64 quorate key split --nodes 1,2,3 --whole-key memory/whole.key
 expect 0 test -z "$(find memory other-keys split -type f 2>/dev/null)"
 
-# A node without octez_node
-sed -i /^octez_node/d n1/node.toml
+# A node whose octez-node is down, and one without any
 new_key ed25519
+echo "$new" >consensus-key-of-$key
+sed -i '/^octez_node/s/:8732/:9/' n1/node.toml
+expect 1 "${q[@]}" key enroll "$new" --head http://127.0.0.1:8732 --authorized-key none --yes
+printed 'nobody would watch'
+sed -i /^octez_node/d n1/node.toml
+expect 64 "${q[@]}" key add --baker "$key" --octez-node 127.0.0.1 --authorized-key none --yes
 expect 64 "${q[@]}" key enroll "$new" --head http://127.0.0.1:8732 --authorized-key none --yes
 printed 'nobody would watch'
 expect 0 "${q[@]}" key enroll "$new" --chain $chain=900 --authorized-key none --yes
 expect 0 "${q[@]}" key disable "$new" --yes
 expect 1 "${q[@]}" key enable "$new" --yes
+printed --head
+declare_key ''
+expect 1 "${q[@]}" key apply keys.toml --override-stop --yes
 printed --head
 expect 0 "${q[@]}" key enable "$new" --head http://127.0.0.1:8732 --yes
 printed 'nobody is watching'

@@ -112,6 +112,14 @@ impl<'a> Change<'a> {
         })
         .await?;
 
+        if offline_copy::is_on_own_disk(&dir, wallet) {
+            output::warning(&format!(
+                "{} is on this host's own disk, where an intruder could read the key. Check that \
+                 your removable storage is mounted, or move the copy afterward.",
+                dir.display()
+            ));
+        }
+
         // Creating it now keeps the next wallet's backup from getting the same name.
         let backup_dir = disk::first_unused_path(&dir.join(BACKUP_PREFIX));
         disk::create_dir(&backup_dir)?;

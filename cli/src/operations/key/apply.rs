@@ -85,7 +85,7 @@ async fn fill_in_defaults(
         baker: config.baker,
         pair: &[],
         syntax: Syntax::KeysFile,
-        how_to_name_kinds: r#"name its kinds in the file: `kinds = ["block", "preattestation", "attestation"]`"#,
+        how_to_name_kinds: "\n\n    kinds = [\"block\", \"preattestation\", \"attestation\"]",
         prompt,
     };
 

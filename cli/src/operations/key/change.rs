@@ -222,7 +222,6 @@ impl KeyChange {
             let mut policy = current.policy.clone();
             let enabled = true;
             let notices = period.adjust(key, Some(&current), &mut policy.chains, enabled)?;
-            period.require_head(&current)?;
 
             let expected = EnrolledKey {
                 generation,

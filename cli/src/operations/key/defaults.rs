@@ -8,7 +8,6 @@ pub(crate) mod authorized_keys;
 pub(crate) mod tz3;
 
 use node::admin::KeyReports;
-use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::command::Edit;
 use rules::policy::can_bake_safely;
@@ -49,8 +48,12 @@ impl Defaults<'_> {
         self.resolve_authorized_keys(&mut keys, self.pair);
         if let Some(baker) = self.baker.filter(|_| !keys.is_empty()) {
             let registered = self.registered_keys(baker).await;
-            let registered: Vec<_> = registered.iter().map(|key| key.hash).collect();
-            self.resolve_authorized_keys(&mut keys, &registered);
+            let hashes: Vec<_> = registered
+                .iter()
+                .map(|key| key.hash)
+                .chain([baker])
+                .collect();
+            self.resolve_authorized_keys(&mut keys, &hashes);
         }
         if keys.is_empty() {
             return Ok(());
@@ -108,8 +111,8 @@ impl Defaults<'_> {
                 settings.kinds = Some(tz3::VOTES.into());
             }
             DefaultKinds::MustBeNamed => {
-                let refusal = tz3::refusal(key, self.how_to_name_kinds);
-                return Err(ExitError::new(Exit::Config, refusal));
+                let rotation = tz3::advise_rotation((role == KeyRole::Baker).then_some(key));
+                return Err(tz3::refusal(key, &rotation, self.how_to_name_kinds));
             }
         }
         Ok(())

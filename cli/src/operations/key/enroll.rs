@@ -63,12 +63,10 @@ impl Enroll {
             self.head = self.default_head(config, &reports)?;
         }
 
-        let mut chains = self.policy.chains.clone();
-        if let Some(head) = &self.head {
-            chains = Some(chains_from_head(head).await?);
-            require_monitor(config, head.chain())?;
-        }
-
+        let chains = match &self.head {
+            Some(head) => Some(chains_from_head(config, head).await?),
+            None => self.policy.chains.clone(),
+        };
         let policies = self.policies(config, node, &reports).await?;
         let mut enrollments = self.enrollments(policies, chains, &reports)?;
         let keys: Vec<_> = enrollments
@@ -109,8 +107,8 @@ impl Enroll {
                     Exit::Config,
                     format!(
                         "{key} is already enrolled; use `quorate key enable` to resume signing, \
-                         or `quorate key edit` to change its policy. To enroll it again and \
-                         replace its policy, pass `--head`, `--watermarks` or `--chain`"
+                         or `quorate key edit` to change its policy. To replace the policy \
+                         of a disabled key, pass `--head`, `--watermarks` or `--chain`"
                     ),
                 ));
             }
@@ -177,7 +175,7 @@ impl Enroll {
                 &[]
             },
             syntax: Syntax::Options,
-            how_to_name_kinds: &format!("run:\n\n    {} {}", self.command_line, tz3::EVERY_KIND),
+            how_to_name_kinds: &format!("\n\n    {} {}", self.command_line, tz3::EVERY_KIND),
             prompt: self.prompt,
         };
         let keys = hashes.iter().copied().zip(&mut policies);
@@ -315,10 +313,9 @@ fn check_watermarks_found(
     )))
 }
 
-async fn chains_from_head(octez_node: &OctezNode) -> Result<Chains> {
-    let (chain, first) = first_level(octez_node)
-        .await
-        .map_err(|error| error.with_option("--chain"))?;
+async fn chains_from_head(config: &Config, octez_node: &OctezNode) -> Result<Chains> {
+    let (chain, first) = first_level(octez_node).await?;
+    require_monitor(config, chain).await?;
 
     let head = first.get().saturating_sub(OBSERVATION_LEVELS);
     output::paragraph(&format!(
@@ -357,8 +354,8 @@ fn chains_from_imports(imports: &[ImportedWatermark]) -> Result<Chains> {
     if imports.is_empty() {
         return Err(ExitError::new(
             Exit::Config,
-            "no first level was given; use `--head http://127.0.0.1:8732` to get it from your \
-             octez-node, `--watermarks` to get it from the previous signer's files, or `--chain \
+            "no first level was given; set `octez_node` in node.toml to get it from the \
+             chain, use `--watermarks` to get it from the previous signer's files, or `--chain \
              NetX...=LEVEL` to set it yourself",
         ));
     }

@@ -16,6 +16,7 @@ use rules::state::{Chains, EnrolledKey};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use crate::Result;
+use crate::activation::why_unmonitored;
 use crate::local::AdminClient;
 use crate::ui::{Progress, output};
 
@@ -37,16 +38,17 @@ impl ObservationPeriod {
         given: Option<&OctezNode>,
         keys: &[PublicKeyHash],
     ) -> Result<Self> {
-        let mut head = match &config.octez_node {
-            Some(octez_node) => read_head(octez_node).await.map_err(|error| error.message),
-            None => Err("there is no `octez_node` in node.toml".to_owned()),
+        let head = match (given, &config.octez_node) {
+            (Some(given), _) => Ok(read_head(given)
+                .await
+                .map_err(|error| ExitError::failed(error.message))?),
+            (None, Some(configured)) => read_head(configured).await.map_err(|error| error.message),
+            (None, None) => Err("there is no `octez_node` in node.toml".to_owned()),
         };
-        let mut monitor_error = head.clone().err();
-        if let Some(given) = given {
-            monitor_error = why_unmonitored(config, given.chain()).or(monitor_error);
-            let result = read_head(given).await;
-            head = Ok(result.map_err(|error| ExitError::failed(error.message))?);
-        }
+        let monitor_error = match given {
+            Some(given) => why_unmonitored(config, given.chain()).await,
+            None => head.clone().err(),
+        };
 
         let mut evidence = Evidence {
             stops: node.stop_records(keys).await?,
@@ -83,7 +85,9 @@ impl ObservationPeriod {
         *chains = safe_first_levels(key, current, &wanted, enabled, &self.evidence);
 
         if let Some(current) = current.filter(|current| enabled && current.is_stopped()) {
-            return Ok(vec![self.resumption_notice(current, chains)?]);
+            let notice = self.resumption_notice(current, chains)?;
+            self.require_head(current)?;
+            return Ok(vec![notice]);
         }
         let chain_ids = self.evidence.chains.keys();
         Ok(chain_ids
@@ -92,7 +96,7 @@ impl ObservationPeriod {
     }
 
     /// Refuses to enable a key without its period, unless the key couldn't have one here anyway.
-    pub(super) fn require_head(&self, key: &EnrolledKey) -> Result<()> {
+    fn require_head(&self, key: &EnrolledKey) -> Result<()> {
         let Err(reason) = &self.head else {
             return Ok(());
         };
@@ -201,25 +205,25 @@ impl Notice {
     }
 }
 
-/// Returns why the chain monitor wouldn't watch an observation period on `chain`, if it wouldn't.
-pub(crate) fn why_unmonitored(config: &Config, chain: ChainId) -> Option<String> {
-    (config.monitored_chain() != Some(chain))
-        .then(|| format!("there is no `octez_node` for {chain} in node.toml"))
-}
-
 /// Refuses to give a new key an observation period that nobody would watch.
-pub(crate) fn require_monitor(config: &Config, chain: ChainId) -> Result<()> {
-    let Some(reason) = why_unmonitored(config, chain) else {
+pub(crate) async fn require_monitor(config: &Config, chain: ChainId) -> Result<()> {
+    let Some(reason) = why_unmonitored(config, chain).await else {
         return Ok(());
     };
+
+    let refusal = format!(
+        "no key was enrolled, because nobody would watch for another signer during its \
+         observation period: {reason}.\n\
+         Give every node a working octez-node, for example with `quorate setup --octez-node ADDRESS`."
+    );
+    if config.monitored_chain() == Some(chain) {
+        return Err(ExitError::failed(refusal));
+    }
     Err(ExitError::new(
         Exit::Config,
         format!(
-            "no key was enrolled, because nobody would watch for another signer during its \
-             observation period: {reason}.\n\
-             Set it on every node, for example with `quorate setup --octez-node ADDRESS`. To do \
-             without, stop every other signer, and run `quorate key enroll` with `--watermarks` or \
-             `--chain`."
+            "{refusal} To do without, stop every other signer, and run `quorate key enroll` with \
+             `--watermarks` or `--chain`."
         ),
     ))
 }

@@ -10,7 +10,6 @@ use std::slice;
 use std::time::Duration;
 
 use node::admin::KeyReports;
-use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
 use rules::policy::can_bake_safely;
@@ -107,7 +106,7 @@ impl<'a> PendingEnrollment<'a> {
     pub(super) async fn store_keys(&mut self, sources: &KeySources) -> Result<()> {
         self.preflight.check_other_clusters(&self.hashes()).await?;
         if !self.baker.keys.is_empty() {
-            require_monitor(&self.machine.config()?, self.octez_node.chain())?;
+            require_monitor(&self.machine.config()?, self.octez_node.chain()).await?;
         }
         self.check_kinds().await?;
         if sources.signer.is_none() {
@@ -126,7 +125,7 @@ impl<'a> PendingEnrollment<'a> {
 
     async fn check_kinds(&self) -> Result<()> {
         let status = self.machine.admin_client()?.status().await?;
-        check_can_import(&self.baker.keys, &self.registered, &status)?;
+        check_can_import(&self.baker, &self.registered, &status)?;
 
         for key in self.baker.keys.iter().filter(|key| self.omits_blocks(key)) {
             output::warning(&tz3::explain_missing_blocks(key.hash));
@@ -398,14 +397,14 @@ impl<'a> PendingEnrollment<'a> {
 /// Refuses to import a tz3 key that would bake, because the guided commands can't name its kinds.
 /// `registered` has all of the baker's keys.
 pub(crate) fn check_can_import(
-    keys: &[DelegateKey],
+    baker: &Baker,
     registered: &[DelegateKey],
     status: &Status,
 ) -> Result<()> {
     let would_bake = |key: &&DelegateKey| {
         tz3::default_kinds(key.hash, key.role, registered) == DefaultKinds::MustBeNamed
     };
-    let Some(DelegateKey { hash, role, .. }) = keys.iter().find(would_bake) else {
+    let Some(DelegateKey { hash, role, .. }) = baker.keys.iter().find(would_bake) else {
         return Ok(());
     };
 
@@ -414,18 +413,23 @@ pub(crate) fn check_can_import(
     } else {
         "consensus"
     };
-    let commands = format!(
-        "run:\n\n    \
-         quorate key import\n    \
-         quorate key enroll {hash} --role {role} {} --operation failing_noop --authorized-key PUBLIC_KEY\n    \
-         quorate key send",
-        tz3::EVERY_KIND
-    );
-    let mut message = tz3::refusal(*hash, &commands);
+    let mut new_keys = tz3::advise_rotation(Some(baker.address));
+    let mut commands = vec![
+        "quorate key import".to_owned(),
+        format!(
+            "quorate key enroll {hash} --role {role} {} --operation failing_noop --authorized-key PUBLIC_KEY",
+            tz3::EVERY_KIND
+        ),
+        "quorate key send".to_owned(),
+    ];
     if status.me.is_none() {
-        message.push_str(
-            "\n\nFor either of these, first create the cluster with `quorate setup --no-key`.",
+        new_keys = format!(
+            "`quorate setup` offers them in a terminal. In a script, start with `quorate setup \
+             --no-key`. {new_keys}"
         );
+        commands.insert(0, "quorate setup --no-key".to_owned());
     }
-    Err(ExitError::new(Exit::Config, message))
+
+    let how_to_name_kinds = format!("\n\n    {}", commands.join("\n    "));
+    Err(tz3::refusal(*hash, &new_keys, &how_to_name_kinds))
 }

@@ -20,9 +20,8 @@ use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::threshold;
 use crate::Result;
-use crate::activation::Clearance;
+use crate::activation::{Clearance, why_unmonitored};
 use crate::local::AdminClient;
-use crate::operations::key::observation_period::why_unmonitored;
 use crate::recovery::{FirstLevels, OldCluster};
 use crate::ui::{Progress, Text, output};
 
@@ -65,14 +64,12 @@ pub(super) async fn restore(
     commands.extend(remaining);
 
     clearance.commit(node, commands).await?;
-    for reason in first_levels
-        .heads
-        .keys()
-        .filter_map(|chain| why_unmonitored(config, *chain))
-    {
-        output::warning(&format!(
-            "nobody is watching for other signers before the keys start signing: {reason}"
-        ));
+    for chain in first_levels.heads.keys() {
+        if let Some(reason) = why_unmonitored(config, *chain).await {
+            output::warning(&format!(
+                "nobody is watching for other signers before the keys start signing: {reason}"
+            ));
+        }
     }
     // The names only improve messages, so they must not hold up a recovery.
     node.name_old_nodes(&old.names).await.ok();

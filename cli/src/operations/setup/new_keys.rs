@@ -57,7 +57,7 @@ pub(super) async fn is_chosen(
     output::paragraph(ROUTES);
     let parse = async |answer: &str| match answer.to_lowercase().as_str() {
         "new" => Ok(true),
-        "import" => check_can_import(&baker.keys, &baker.keys, status).map(|()| false),
+        "import" => check_can_import(baker, &baker.keys, status).map(|()| false),
         _ => Err(ExitError::failed("Type new or import.")),
     };
     prompt::ask("Which way?", Some("new".to_owned()), "--no-key", parse).await

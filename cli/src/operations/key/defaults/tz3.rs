@@ -1,8 +1,9 @@
 //! Keeps a new tz3 key from [baking blocks](can_bake_safely), unless the operator names that kind.
 
+use node::exit::{Exit, ExitError};
 use rules::policy::can_bake_safely;
 use rules::state::KeyRole;
-use status::phrasing::explain_tz3_risk;
+use status::phrasing::{explain_tz3_risk, rotation_command};
 use status::{DelegateKey, manual};
 use tezos::{Kind, PublicKeyHash};
 
@@ -48,16 +49,28 @@ pub(crate) fn explain_missing_blocks(key: PublicKeyHash) -> String {
     )
 }
 
-pub(crate) fn refusal(key: PublicKeyHash, how_to_name_kinds: &str) -> String {
+pub(crate) fn advise_rotation(baker: Option<PublicKeyHash>) -> String {
     format!(
+        "To create them, with their offline copy in DIR, run `{}`.",
+        rotation_command(baker)
+    )
+}
+
+pub(crate) fn refusal(
+    key: PublicKeyHash,
+    how_to_get_keys: &str,
+    how_to_name_kinds: &str,
+) -> ExitError {
+    let message = format!(
         "no key was enrolled.\n\
          {} (see {}).\n\
-         Bake with new keys instead. To create them, with their offline copy in DIR, run `quorate \
-         key rotate DIR --generate`.\n\
-         If you accept the risk, or leave out `block`, {how_to_name_kinds}",
+         Bake with new keys instead. {how_to_get_keys}\n\
+         To enroll this key anyway, name its kinds. Remove `block` from the following unless you \
+         accept the risk:{how_to_name_kinds}",
         explain_tz3_risk(key),
         manual::page("key-storage")
-    )
+    );
+    ExitError::new(Exit::Config, message)
 }
 
 #[cfg(test)]
