@@ -490,7 +490,7 @@ async fn check_fails_if_others_can_reach_the_signer() {
     }
     assert!(check().await.contains("is open to every user"));
     fixture
-        .wait_for_status("[slashing risk] On n1, a baker can bypass Quorate")
+        .wait_for_status("Your stake is at risk: On n1, a baker can bypass Quorate")
         .await;
 
     let open = std::net::TcpListener::bind("0.0.0.0:0").unwrap();

@@ -125,7 +125,7 @@ async fn an_edit_warns_about_the_permissions_it_removes() {
         &format!("authorized keys, but not {}", first.hash()),
     );
     let output = run_key_command(&world, &format!("enroll {hash} {chains}")).await;
-    assert_contains(&output, &format!("--authorized-key {first}`, because"));
+    assert_contains(&output, &format!("authorized keys: {} ", first.hash()));
     assert_contains(&edit("--ballot none").await, "cannot vote");
 
     let other = format!("edit {} --authorized-key", first.hash());

@@ -3,7 +3,9 @@
 use std::fs;
 
 use test_kit::octez_node::Fault;
+use tezos::Curve;
 
+use crate::support::bakery::Bakery;
 use crate::support::playbook::{APPLY, MIGRATE, Playbook};
 use crate::support::world::CHAIN;
 
@@ -183,13 +185,25 @@ async fn no_command_starts_a_key_beside_an_attesting_signer_without_a_period_r49
     let declared = fs::read_to_string(&file).unwrap();
     fs::write(file, declared.replace("= 99", "= 153")).unwrap();
 
+    let empty = Playbook {
+        bakery: Bakery::start(Curve::Ed25519, 100, "").await,
+    };
+    empty.attest_elsewhere(150, 0);
+    let new_key_is_refused = async |command| {
+        let (succeeded, output) = empty.run(1, command).await;
+        assert!(
+            !succeeded && output.contains("seems to be running"),
+            "{output}"
+        );
+    };
+
     // Each command waits for 90 seconds.
     let refusal = |command| playbook.is_refused(1, command, "seems to be running");
     tokio::join!(
-        refusal("key enroll $KEY --chain $CHAIN=153"),
-        refusal("key enroll $KEY --watermarks $CHAIN=150"),
         refusal("key edit $KEY --add-chain $CHAIN=153"),
         refusal(APPLY),
+        new_key_is_refused("key enroll $KEY --chain $CHAIN=153"),
+        new_key_is_refused("key enroll $KEY --watermarks $CHAIN=150"),
     );
 }
 
