@@ -5,7 +5,7 @@ use tezos::{Curve, PublicKey, SecretKey};
 
 use crate::support::machine::Machine;
 use crate::support::manual::block_after;
-use crate::support::world::{CHAIN, attestation, level_round, quoted};
+use crate::support::world::{CHAIN, EVERY_KIND, attestation, level_round, quoted};
 
 const NODE_TOML: &str = r#"
 data_dir = "/var/lib/quorate"
@@ -40,7 +40,8 @@ fn step(marker: &str) -> &'static str {
     block_after(
         concat!(
             include_str!("../../docs/setups/tpm.md"),
-            include_str!("../../docs/setups/hsm.md")
+            include_str!("../../docs/setups/hsm.md"),
+            include_str!("../../docs/setups/key-storage.md")
         ),
         marker,
     )
@@ -80,8 +81,10 @@ impl Machine {
         let keys = self.paste("quorate key list --json | grep -oE '(ed|sp|p2|BL)pk[[:alnum:]]{50,}' | sort -u | xargs");
         assert_eq!(keys.split(' ').count(), count, "{keys}");
 
-        self.quorate(&format!("key enroll {keys} --chain {CHAIN}=1 --yes"))
-            .await;
+        self.quorate(&format!(
+            "key enroll {keys} --chain {CHAIN}=1 {EVERY_KIND} --yes"
+        ))
+        .await;
         self.paste("systemctl restart quorate");
         self.quorate("key check").await;
 
@@ -124,6 +127,32 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     // Once the TPM is cleared, nothing on the disk can decrypt the keys.
     machine.paste("test ! -e /etc/quorate/password && tpm2_clear");
     machine.assert_fails("quorate key generate p256", "cannot read the credential");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn the_old_password_is_kept_until_every_key_has_the_new_one() {
+    let machine = installed_machine().await;
+    for curve in [Curve::Ed25519, Curve::Bls12_381] {
+        machine.store_new_key(curve, "quorate key import");
+    }
+    let [replace, reencrypt, delete] = [
+        "Save the old password",
+        "Re-encrypt every key",
+        "Delete the old password last",
+    ]
+    .map(step);
+    let old = machine.paste("cat /etc/quorate/password");
+
+    machine.paste(replace);
+    machine.try_paste(replace).unwrap_err();
+    machine.try_paste(delete).unwrap_err();
+    assert_eq!(machine.paste("cat /etc/quorate/password.old"), old);
+
+    machine.paste(&[reencrypt, reencrypt, delete].concat());
+    machine.paste("test ! -e /etc/quorate/password.old");
+    assert_ne!(machine.paste("cat /etc/quorate/password"), old);
+    machine.assert_keys_sign(2).await;
 }
 
 #[tokio::test]

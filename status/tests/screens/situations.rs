@@ -5,8 +5,8 @@ use rules::member::Fingerprint;
 use rules::state::{KeyRole, NodeStatus};
 use rules::{ClusterId, NodeId};
 use status::{
-    Allowance, DelegateKey, Facts, Fault, OldNode, OtherSignerProof, Reason, RecentMisses, Rival,
-    StuckReason, UnreachableReason, Verdict,
+    Allowance, DelegateKey, Facts, Fault, LowBakingPower, OldNode, OtherSignerProof, Reason,
+    RecentMisses, Rival, StuckReason, UnreachableReason, Verdict,
 };
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
@@ -541,6 +541,26 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         the_key(facts).allowances.attestations = Some(allowance(31, true));
         the_key(facts).allowances.dal = Some(allowance(29, true));
         the_key(facts).is_dal_stalled = true;
+    }),
+    ("half of the allowance is gone", |facts| {
+        the_key(facts).allowances.attestations = Some(allowance(50, true));
+    }),
+    ("overdue seed nonce", |facts| {
+        the_key(facts).overdue_nonce = Some((level(HEAD - 5000), 1500));
+    }),
+    ("forfeited seed nonce", |facts| {
+        let lost = Allowance {
+            is_lost: true,
+            ..allowance(8, false)
+        };
+        the_key(facts).allowances.attestations = Some(lost);
+        the_key(facts).allowances.unrevealed_nonce = Some(level(HEAD - 5000));
+    }),
+    ("low baking power", |facts| {
+        the_key(facts).low_baking_power = Some(LowBakingPower {
+            mutez: 5_000_000_000,
+            minimum_mutez: 6_000_000_000,
+        });
     }),
     ("allowance exceeded", |facts| {
         let lost = Allowance {

@@ -160,3 +160,38 @@ fn a_companion_key_that_was_never_registered_is_reported() {
     );
     assert!(!is_reported());
 }
+
+#[test]
+#[ignore = "in test-rest"]
+fn a_baker_that_is_moving_in_is_watched_by_every_later_leader_r55() {
+    let site = Site::of_three();
+    let new = SecretKey::generate(Curve::Ed25519).unwrap();
+    let hash = new.public_key().hash();
+    write_wallet(&site, "consensus", &new.reveal());
+    site.stub_rpc(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
+    site.script(
+        1,
+        "key rotate new --baker $OTHER --authorized-key $CLIENT_KEY --yes",
+    )
+    .unwrap();
+    for machine in 2..=3 {
+        site.wait_for_success(machine, "grep $OTHER data/readiness.json");
+    }
+
+    let keys =
+        json!({ "active": { "pkh": "$OTHER" }, "pendings": [{ "cycle": 903, "pkh": hash }] });
+    site.stub_rpc("$OTHER/consensus_key", &keys);
+    let position = json!({ "level": 8_012_341, "cycle": 900, "cycle_position": 10 });
+    site.stub_rpc("current_level", &position);
+    for machine in 1..=3 {
+        site.kill(machine);
+    }
+    site.start(2);
+    site.start(3);
+
+    let activation = r#""activation":{"delegate":"$OTHER","cycle":903}"#;
+    site.wait_for_output(2, "status --json", activation);
+}

@@ -504,3 +504,68 @@ async fn a_cycle_without_rights_replaces_the_alert_for_a_silent_baker_r55() {
     let status = bakery.status(1, has_rights).await;
     assert_eq!(status.not_baking, None);
 }
+
+#[tokio::test]
+async fn an_unrevealed_nonce_is_urgent_until_it_has_lost_the_cycle_which_is_logged_r55() {
+    let bakery = Bakery::attesting(CYCLE + 10).await;
+    bakery.chain.facts().baked = vec![223];
+    bakery.chain.facts().unrevealed_nonces = Some(vec![111, 223]);
+    let nonce_problem = |status: &Status| {
+        let problems = status.problems();
+        problems
+            .into_iter()
+            .find(|it| it.diagnosis.contains("nonce"))
+    };
+
+    bakery.chain.facts().level = CYCLE + 94;
+    let status = bakery
+        .status(2, |status| nonce_problem(status).is_some())
+        .await;
+    let problem = nonce_problem(&status).unwrap();
+    assert_eq!(problem.severity, Severity::Now);
+    assert!(problem.diagnosis.contains("level 223"), "{problem}");
+    assert!(problem.diagnosis.contains("30 minutes"), "{problem}");
+
+    bakery.chain.facts().level = CYCLE + 400;
+    let is_lost = |status: &Status| {
+        let attestations = status.keys[0].allowance.attestations;
+        attestations.is_some_and(|allowance| allowance.is_lost)
+    };
+    assert!(nonce_problem(&bakery.status(2, is_lost).await).is_none());
+
+    bakery.chain.facts().level = 2 * CYCLE + 5;
+    let result = "allowance_used_percent=0 unrevealed_nonce=223 lost=true";
+    bakery.wait_for_line("totals for the cycle", result).await;
+}
+
+#[tokio::test]
+async fn low_baking_power_and_the_cycle_without_rights_are_one_alert_r55() {
+    let bakery = Bakery::attesting(100).await;
+    bakery
+        .chain
+        .stub("constants", json!({ "minimal_stake": "6000000000" }));
+    let wait_for_topic = async |text: &str| {
+        let is_about = |problem: &Problem| problem.to_string().contains(text);
+        let status = bakery
+            .status(1, |status| status.problems().iter().any(is_about))
+            .await;
+        let problem = status.problems().into_iter().find(is_about).unwrap();
+        assert!(problem.severity == Severity::Soon && problem.is_advisory);
+        assert!(problem.to_string().contains("5999 tez"), "{problem}");
+        bakery
+            .get(1, "/metrics")
+            .await
+            .body
+            .matches(r#"topic="missed/rights""#)
+            .count()
+    };
+
+    bakery.chain.stub("baking_power", r#""5999999999""#);
+    assert_eq!(wait_for_topic("Stake more before this cycle ends").await, 1);
+    bakery.set_participation(0, 0);
+    assert_eq!(wait_for_topic("no rights in this cycle").await, 1);
+
+    bakery.set_participation(1500, 0);
+    bakery.chain.stub("baking_power", r#""6000000000""#);
+    bakery.wait_for_severity(Code::Missed, None).await;
+}

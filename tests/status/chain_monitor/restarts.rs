@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use status::{Code, Severity};
+use status::{Code, KeyCycleStats, Problem, Severity};
 use test_kit::octez_node::MockOctezNode;
 use tezos::{Curve, Kind, PublicKey, PublicKeyHash, SecretKey};
 use tokio::time::sleep;
@@ -180,5 +180,43 @@ async fn a_second_baker_that_has_stopped_still_alerts_after_a_restart_r55() {
                     .iter()
                     .any(|problem| problem.code == Code::BakerSilent && problem.stops_baking())
         })
+        .await;
+}
+
+#[tokio::test]
+async fn a_second_baker_that_never_loads_its_new_key_alerts_r55() {
+    let rotation = Rotation::start(&format!("baker = '{BAKER}'")).await;
+    let Rotation { bakery, new_key } = &rotation;
+    let register = |active: PublicKeyHash| {
+        bakery.chain.facts().baker = Some((SECOND_BAKER.parse().unwrap(), active));
+        let keys = json!({ "active": { "pkh": active } });
+        bakery
+            .chain
+            .stub(&format!("{SECOND_BAKER}/consensus_key"), keys);
+    };
+    let new_key_says = async |text: &str| {
+        let is_expected =
+            |key: &KeyCycleStats| key.key == new_key.hash() && key.text.contains(text);
+        bakery
+            .status(1, |status| status.keys.iter().any(is_expected))
+            .await;
+    };
+
+    register(bakery.key.hash());
+    for level in [100, 101] {
+        bakery.bake(level, &[Kind::Attestation]).await;
+    }
+    rotation.enroll(new_key).await;
+    new_key_says("its baker is unknown").await;
+
+    register(new_key.hash());
+    new_key_says("0 missed").await;
+    bakery.chain.facts().missed_at = (110..160).collect();
+    bakery.chain.facts().level = 160;
+
+    let is_alert =
+        |problem: &Problem| problem.key == Some(new_key.hash()) && problem.stops_baking();
+    bakery
+        .status(1, |status| status.problems().iter().any(is_alert))
         .await;
 }
