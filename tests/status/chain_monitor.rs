@@ -99,7 +99,7 @@ fn write_keys_file(file: &Path, key: &PublicKey) {
 #[tokio::test]
 #[ignore = "in test-rest"]
 async fn a_reenabled_key_gets_an_observation_period_r24() {
-    let bakery = Bakery::start(Curve::P256, 100, "").await;
+    let bakery = Bakery::start(Curve::Secp256k1, 100, "").await;
     let file = bakery.world.dir().join("keys.toml");
     write_keys_file(&file, &bakery.key);
     let apply = ["key", "apply", file.to_str().unwrap(), "--yes"];

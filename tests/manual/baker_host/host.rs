@@ -144,6 +144,11 @@ impl BakerHost {
         assert!(is_reported, "no {code} with {details:?} in {output}");
     }
 
+    /// Follows the advice for a secret key that a script's `connect` has left in its backups.
+    pub(super) fn move_backups_offline(&self) {
+        self.paste("find /var/tezos -path '*/before-quorate-*/secret_keys' -delete");
+    }
+
     /// Runs `quorate check` as on a baker host without a node, so that its exit code is about the
     /// baker.
     pub(super) fn check_baker(&self) -> Result<String, String> {

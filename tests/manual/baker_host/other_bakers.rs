@@ -33,6 +33,7 @@ pub(super) async fn enrolled_baker() -> BakerHost {
 pub(super) async fn connected_baker() -> BakerHost {
     let host = enrolled_baker().await;
     host.paste(CONNECT);
+    host.move_backups_offline();
     assert_eq!(host.attest(1), "501 quorate");
     host
 }

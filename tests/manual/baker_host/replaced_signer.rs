@@ -127,7 +127,7 @@ async fn a_key_that_is_named_by_its_address_needs_its_signer_at_every_start() {
     stop_signer(&host);
     host.paste(&format!(
         "quorate key import --file /var/lib/octez/signatory/main/secret_keys --name baker &&
-        quorate key enroll {old} --head $ENDPOINT --yes && quorate key disable {old} --yes"
+        quorate key enroll {old} --chain mainnet=586 --yes && quorate key disable {old} --yes"
     ));
     start_signer(&host);
     assert_eq!(host.attest(1), "557 quorate");

@@ -325,6 +325,7 @@ async fn a_unit_that_depends_on_the_packaged_baker_keeps_running() {
 async fn check_passes_while_a_correct_baker_waits_for_its_next_attestation() {
     let host = enrolled_baker().await;
     host.paste("quorate connect 127.0.0.2 --yes");
+    host.move_backups_offline();
     assert_contains_all(&host.check_baker().unwrap(), &["Not connected yet"]);
     assert_eq!(host.attest(1), "501 quorate");
     assert_contains_all(&host.check_baker().unwrap(), &["Connected: "]);

@@ -31,8 +31,8 @@ async fn signing_cluster(curve: Curve) -> Playbook {
     bakery.chain.facts().has_empty_blocks = true;
 
     playbook.declare("");
-    playbook.attest_elsewhere(99, 0);
     playbook.succeeds(1, MIGRATE).await;
+    playbook.attest_elsewhere(99, 0);
     bakery.bake(100, Kind::ALL).await;
     playbook
 }
