@@ -300,7 +300,7 @@ impl OctezNode {
                  Its firewall must allow connections from all Quorate nodes.\n\
                  At boot, it may start before that address exists, and then doesn't listen there. \
                  To prevent that, put this line in /etc/sysctl.d/90-octez-node.conf on its host, \
-                 and restart systemd-sysctl and then octez-node:\n  \
+                 apply that file with `sysctl -p FILE`, and restart octez-node:\n  \
                  net.{family}.ip_nonlocal_bind = 1",
                 family = if address.is_ipv4() { "ipv4" } else { "ipv6" }
             ),

@@ -184,7 +184,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
           If it is running and this address is private, make it listen on both addresses:
             --rpc-addr 127.0.0.1:8732 --rpc-addr 10.0.0.11:8732
           Its firewall must allow connections from all Quorate nodes.
-          At boot, it may start before that address exists, and then doesn't listen there. To prevent that, put this line in /etc/sysctl.d/90-octez-node.conf on its host, and restart systemd-sysctl and then octez-node:
+          At boot, it may start before that address exists, and then doesn't listen there. To prevent that, put this line in /etc/sysctl.d/90-octez-node.conf on its host, apply that file with `sysctl -p FILE`, and restart octez-node:
             net.ipv4.ip_nonlocal_bind = 1
         Address of your octez-node: «http://10.0.0.10:8732/»
           Mainnet, level 8012341

@@ -45,7 +45,7 @@ set_up_with_new_keys() {
 	local machine
 	for machine in "${machines[@]}"; do install_package "$machine"; done
 	follow baker install "sh -c 'echo net.ipv4"
-	follow baker install 'systemctl restart systemd-sysctl'
+	follow baker install '/lib/systemd/systemd-sysctl'
 	on baker 'grep -qx 1 /proc/sys/net/ipv4/ip_nonlocal_bind'
 	follow baker install 'quorate connect --request-key'
 
