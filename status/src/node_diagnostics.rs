@@ -301,7 +301,7 @@ impl fmt::Display for Fault {
             Self::BlocksWithheld { key, obstacle } => {
                 write!(out, "blocks for {key} are withheld after a gap: {obstacle}")
             }
-            Self::AddressGone => out.write_str("the machine has a new address"),
+            Self::AddressGone => out.write_str("the machine no longer has the node's address"),
             Self::Other => out
                 .write_str("a newer version reports an unknown problem; run `quorate check` there"),
         }

@@ -9,6 +9,11 @@ use crate::manual;
 pub const REINSTALL_ADVICE: &str =
     "Reinstall the newer version of Quorate that this node last ran, and keep its data.";
 
+/// Leads up to the step that moves a node whose address is missing. We can't tell a new address
+/// from a network that is down, and moving the node in that case would leave it unreachable.
+pub const MISSING_ADDRESS_ADVICE: &str = "Check its network or VPN first, because the node resumes \
+    by itself when the address returns. Only if the address has changed for good";
+
 /// Says what to do about a node with an unsupported version. That node can only repeat this text,
 /// so it holds the whole upgrade step.
 pub fn explain_unsupported_version(version: &str) -> String {

@@ -46,8 +46,8 @@ fn bind_error(field: &str, address: SocketAddr, error: &io::Error) -> ExitError 
     let port = address.port();
     let advice = match Errno::from_io_error(error) {
         Some(Errno::ADDRNOTAVAIL) => format!(
-            "if this machine has a new address, run `quorate setup`. Otherwise add {ip} to a \
-             network interface, or correct {field}"
+            "this machine doesn't have {ip}, so check its network or VPN first. If the address \
+             has changed for good, run `quorate setup`, or correct {field}"
         ),
         Some(Errno::AFNOSUPPORT) => "turn on IPv6 in the kernel, or use an IPv4 address".to_owned(),
         Some(Errno::ACCESS) => "use a port above 1023".to_owned(),

@@ -9,7 +9,8 @@ use tezos::sanitize::shell_quote;
 
 use super::{balancers, hosts};
 use crate::phrasing::{
-    NEEDS_DEVICE_ADVICE, capitalize, explain_withheld_keys, join_with_and, join_with_or,
+    MISSING_ADDRESS_ADVICE, NEEDS_DEVICE_ADVICE, capitalize, explain_withheld_keys, join_with_and,
+    join_with_or,
 };
 use crate::{
     Code, Facts, Fault, NodeReport, Problem, Role, Severity, StuckReason, UnreachableReason,
@@ -115,7 +116,7 @@ fn no_fault_tolerance(facts: &Facts) -> Option<Problem> {
 fn no_quorum(facts: &Facts) -> Problem {
     if let Some(problem) = facts
         .local_node()
-        .and_then(|own| address_changed(own, Severity::Now))
+        .and_then(|own| address_missing(own, Severity::Now))
     {
         return problem;
     }
@@ -190,7 +191,7 @@ fn root_cause(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Pr
         return Some(unreachable(facts, node, severity));
     }
 
-    address_changed(node, severity)
+    address_missing(node, severity)
         .or_else(|| outdated_version(facts, node, severity))
         .or_else(|| not_replicating(facts, node, severity))
         .or_else(|| missing_keys(facts, node, severity))
@@ -209,20 +210,18 @@ fn distrust_reason<'a>(facts: &'a Facts, node: &'a NodeReport) -> Option<&'a Str
         .find_map(|peer| peer.facts.distrust_reason.as_ref())
 }
 
-fn address_changed(node: &NodeReport, severity: Severity) -> Option<Problem> {
+fn address_missing(node: &NodeReport, severity: Severity) -> Option<Problem> {
     if !node.faults().contains(&Fault::AddressGone) {
         return None;
     }
 
     let name = &node.name;
     let diagnosis = format!(
-        "{name} has a new address, but the other nodes still connect to {}",
+        "{name} no longer has the address {}, which the other nodes connect to",
         node.address.without_default_port()
     );
-    Some(
-        Problem::new(Code::NewAddress, severity, diagnosis)
-            .with_command(format!("On {name}, run"), "quorate setup"),
-    )
+    let fix = format!("{MISSING_ADDRESS_ADVICE}, run this on {name}");
+    Some(Problem::new(Code::NewAddress, severity, diagnosis).with_command(fix, "quorate setup"))
 }
 
 /// Applies to joining nodes too, because such a node would wait forever to become a voter.
@@ -365,11 +364,14 @@ fn unreachable(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem 
             );
             node_problem(node, Code::NodeSilent, severity, state).with_command(fix, invite)
         }
-        // The node's last status message reported the change, which prevents it from restarting.
-        None if let Some(problem) = address_changed(node, severity) => problem.with_fix(format!(
-            "If it is permanently lost, run `{invite}` on a healthy node. Otherwise, run this \
-             on {name}:"
-        )),
+        // The node reported this in its last status message, and can't restart without the address.
+        None if let Some(problem) = address_missing(node, severity) => {
+            let fix = format!(
+                "If {name} is permanently lost, run `{invite}` on a healthy node.\n{}",
+                problem.fix
+            );
+            problem.with_fix(fix)
+        }
         None => {
             let fix = no_response_fix(node);
             node_problem(node, Code::NodeSilent, severity, "is unreachable")

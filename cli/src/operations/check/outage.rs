@@ -6,7 +6,7 @@ use node::config::Config;
 use node::exit::{Cause, Exit, ExitError};
 use node::own_address::is_own;
 use raft_store::data_dir::REPLACE_ADVICE;
-use status::phrasing::REINSTALL_ADVICE;
+use status::phrasing::{MISSING_ADDRESS_ADVICE, REINSTALL_ADVICE};
 use status::{Code, Headline, Outlook, Severity, manual};
 use tezos::sanitize::shell_quote;
 
@@ -33,10 +33,8 @@ pub(crate) fn diagnose(machine: &Machine, config: &Config) -> Finding {
     let ip = config.peers_listen.ip();
     if matches!(is_own(ip), Ok(false)) {
         let diagnosis = format!("This host no longer has the node's address, {ip}");
-        return Finding::cluster(Code::NewAddress, Severity::Now, diagnosis).with_command(
-            "If the network is up and the address has changed, run",
-            "quorate setup",
-        );
+        return Finding::cluster(Code::NewAddress, Severity::Now, diagnosis)
+            .with_command(format!("{MISSING_ADDRESS_ADVICE}, run"), "quorate setup");
     }
 
     let inspected = Task::InspectData.run(&machine.config_file);

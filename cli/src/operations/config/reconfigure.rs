@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use node::config::Config;
 use node::exit::ExitError;
 use status::Status;
+use status::phrasing::MISSING_ADDRESS_ADVICE;
 use toml_edit::Table;
 
 use super::host::{HostOptions, check_is_suitable};
@@ -13,7 +14,7 @@ use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::network::{is_own, is_private};
 use crate::local::node_toml;
-use crate::ui::{Progress, Prompt};
+use crate::ui::{Progress, Prompt, output};
 
 const UNCHANGED: &str = "nothing was changed.";
 
@@ -65,6 +66,13 @@ pub(crate) async fn update_address(
     let Some(old) = outdated_address(&config, host) else {
         return Ok(false);
     };
+
+    if host.address.is_none() {
+        output::paragraph(&format!(
+            "This host no longer has the node's address, {old}. {MISSING_ADDRESS_ADVICE}, move \
+             the node."
+        ));
+    }
 
     let new = host.choose_address(config.octez_node.as_ref()).await?;
     // This applies even if the old address was public, where anyone could request signatures.
