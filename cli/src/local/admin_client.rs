@@ -283,9 +283,9 @@ impl AdminClient {
             }
             _ => format!("cannot connect to the node at {socket}: {cause}"),
         };
+        // It isn't always safe to start the node, and `check` knows when.
         ExitError::failed(format!(
-            "{problem}; find out why with `systemctl status quorate`, and start it with \
-             `systemctl start quorate` (without systemd: `quorate node`)"
+            "{problem}; to find out why, and how to start it, run `quorate check`"
         ))
     }
 

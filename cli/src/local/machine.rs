@@ -21,6 +21,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use status::Status;
 use tokio::time::{Instant, sleep};
 
+use super::systemd::{Unit, has_systemd};
 use super::worker::{Task, exit_from_code, quorate_command};
 use super::{AdminClient, exit_log, runtime, user};
 use crate::Result;
@@ -82,6 +83,25 @@ impl Machine {
     pub(crate) fn is_service(&self) -> bool {
         self.uses_standard_paths()
             && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
+    }
+
+    /// Returns a warning if starting the node might undo a safety stop, which disabling its service
+    /// is. No command may then start the node unattended, or advise doing so without the warning.
+    pub(crate) fn warning_before_start(&self) -> Option<String> {
+        // The service is also disabled before its first start, when there is nothing to sign with.
+        if !self.uses_standard_paths() || !has_systemd() || self.is_unused() {
+            return None;
+        }
+
+        let observation = match Unit::system("quorate.service").is_switched_off() {
+            Ok(false) => return None,
+            Ok(true) => "This node's service is disabled".to_owned(),
+            Err(gap) => format!("This node may have been disabled on purpose. {gap}"),
+        };
+        Some(format!(
+            "{observation}. If you have recovered its cluster on other machines, starting it can \
+             get you slashed for double signing."
+        ))
     }
 
     /// Returns the path of a file in the configuration directory.

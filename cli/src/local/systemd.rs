@@ -155,6 +155,16 @@ impl Unit {
         Ok(state == "enabled")
     }
 
+    /// Returns whether the unit is installed, but disabled or masked.
+    pub(super) fn is_switched_off(&self) -> Inspection<bool> {
+        if self.property("LoadState")? == "not-found" {
+            return Ok(false);
+        }
+
+        // For these states, `is-enabled` fails without an error message.
+        Ok(self.systemctl("is-enabled").search(&self.name)?.is_none())
+    }
+
     pub(super) fn is_boot_target(&self) -> bool {
         BOOT_TARGETS.contains(&&*self.name)
     }

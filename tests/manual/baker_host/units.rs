@@ -391,6 +391,26 @@ async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
     host.paste("systemctl stop quorate");
     host.assert_fails("quorate setup --no-key --yes", "service is disabled");
     host.assert_fails("systemctl is-active quorate", "inactive");
+
+    for command in ["quorate status", "quorate check", "quorate key list"] {
+        let output = host.try_paste(command).unwrap_err();
+        assert!(!output.contains("systemctl"), "{output}");
+    }
+    for command in ["quorate status", "quorate check"] {
+        let output = host.try_paste(command).unwrap_err();
+        assert_contains_all(&output, &["slashed", "quorate setup"]);
+    }
+
+    // Without an answer from systemd, the service might be disabled.
+    host.paste(
+        "printf '#!/bin/sh\necho Failed to connect to bus >&2\nexit 1\n' >/tmp/systemctl &&
+        chmod +x /tmp/systemctl",
+    );
+    host.assert_fails(
+        "PATH=/tmp:$PATH quorate setup --no-key --yes",
+        "Failed to connect to bus",
+    );
+    host.assert_fails("quorate key list", "not running");
 }
 
 #[tokio::test]

@@ -80,7 +80,9 @@ pub(crate) async fn check(report: &mut Report, machine: &Machine) -> Option<Stat
         unreadable,
     );
 
-    if machine.is_service() {
+    // The fixes for the service's settings would start the node.
+    let must_stay_stopped = status.is_none() && machine.warning_before_start().is_some();
+    if machine.is_service() && !must_stay_stopped {
         check_service(report);
     }
     status

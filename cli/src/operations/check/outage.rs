@@ -165,7 +165,10 @@ fn downgraded(machine: &Machine, reason: &str) -> Finding {
 }
 
 fn start_command(machine: &Machine) -> &'static str {
-    if machine.is_service() {
+    if machine.warning_before_start().is_some() {
+        // It asks for confirmation, and looks for other signers first.
+        "quorate setup"
+    } else if machine.is_service() {
         "systemctl reset-failed quorate; systemctl start quorate"
     } else {
         "quorate node"
@@ -190,6 +193,10 @@ fn stopped(machine: &Machine, config: &Config, error: &ExitError) -> Finding {
         }
         Ok(_) | Err(_) if error.exit == Exit::Failed => "To start it, run",
         Ok(_) | Err(_) => "That was its last error. Once you have fixed it, run",
+    };
+    let fix = match machine.warning_before_start() {
+        Some(warning) => format!("{warning}\n{fix}"),
+        None => fix.to_owned(),
     };
     Finding::new(
         LocalCode::NodeStopped,

@@ -7,12 +7,9 @@ use status::phrasing::REINSTALL_ADVICE;
 use super::options::{Goal, Setup};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
-use crate::local::machine::{Machine, systemctl};
+use crate::local::machine::Machine;
 use crate::operations::next_steps;
 use crate::ui::{Prompt, output, prompt};
-
-const SERVICE_IS_DISABLED: &str = "This node's service is disabled. If you have recovered its \
-    cluster on other machines, starting it can get you slashed for double signing.";
 
 enum ExistingNode {
     Running,
@@ -101,8 +98,8 @@ async fn start_existing(machine: &Machine, setup: &Setup) -> Result<ExistingNode
 async fn check_safe_to_start(machine: &Machine, setup: &Setup) -> Result<()> {
     let prompt = setup.add.prompt;
     check_can_enable_service(machine, prompt)?;
-    if is_disabled_by_operator(machine) {
-        let question = format!("{SERVICE_IS_DISABLED} Start it?");
+    if let Some(warning) = machine.warning_before_start() {
+        let question = format!("{warning} Start it?");
         prompt.require(&question, "the node was not started.")?;
     }
 
@@ -124,21 +121,19 @@ async fn check_safe_to_start(machine: &Machine, setup: &Setup) -> Result<()> {
 
 /// Disabling the service is a safety stop, so a script that is repeated must not undo it.
 pub(super) fn check_can_enable_service(machine: &Machine, prompt: Prompt) -> Result<()> {
-    if prompt.is_attended() || !is_disabled_by_operator(machine) {
+    if prompt.is_attended() {
         return Ok(());
     }
+    let Some(warning) = machine.warning_before_start() else {
+        return Ok(());
+    };
 
     Err(ExitError::failed(format!(
         "refused to start the node unattended.\n\
-         {SERVICE_IS_DISABLED}\n\
+         {warning}\n\
          If no other signer has taken over, run `systemctl enable quorate`, and then this command \
          again."
     )))
-}
-
-/// The service is also disabled before its first start, when the node has nothing to sign with.
-fn is_disabled_by_operator(machine: &Machine) -> bool {
-    machine.is_service() && systemctl("is-enabled quorate").is_err() && !machine.is_unused()
 }
 
 async fn start_and_settle(machine: &Machine) -> Result<Status> {
