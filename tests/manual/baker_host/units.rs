@@ -313,6 +313,33 @@ async fn no_signer_is_disabled_for_a_guessed_wallet() {
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
+async fn a_stopped_signer_is_reported_wherever_its_unit_names_the_wallet() {
+    let host = enrolled_baker().await;
+    host.paste("quorate connect 127.0.0.2 --yes");
+    host.move_backups_offline();
+    host.paste("mv /var/tezos/.tezos-signer /srv/signer");
+    let check_with = |settings: &str| {
+        host.paste(&format!(
+            "printf '[Service]\n{settings}\n[Install]\nWantedBy=multi-user.target\n' \
+              >/etc/systemd/system/tezos-signer.service &&
+            systemctl daemon-reload && systemctl enable tezos-signer"
+        ));
+        host.check_baker()
+    };
+
+    let quoted_options = "Environment=\"OPTIONS=--base-dir /srv/signer\"\n\
+                          ExecStart=/usr/bin/octez-signer $OPTIONS launch socket signer";
+    let output = check_with(quoted_options).unwrap_err();
+    assert_contains_all(&output, &["tezos-signer.service", ", and has tz1"]);
+
+    let computed_wallet =
+        "ExecStart=/bin/sh -c \"exec octez-signer -d `cat /etc/wallet` launch socket signer\"";
+    let output = check_with(computed_wallet).unwrap();
+    assert_contains_all(&output, &["tezos-signer.service", "its keys are unknown"]);
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_unit_that_depends_on_the_packaged_baker_keeps_running() {
     let host = enrolled_baker().await;
     host.paste("systemd-run --unit watcher -p PartOf=octez-baker.service /bin/sleep infinity");

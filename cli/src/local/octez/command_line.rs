@@ -92,7 +92,7 @@ pub(super) fn sets_wallet_variable(word: &str) -> bool {
 /// systemd's environment files. Later ones take precedence.
 pub(super) fn parse_environment<'a>(assignments: impl Iterator<Item = &'a str>) -> Environment {
     assignments
-        .filter_map(|assignment| assignment.trim().trim_start_matches('"').split_once('='))
+        .filter_map(|assignment| assignment.trim().split_once('='))
         .map(|(name, value)| (name.trim_end(), value.trim().trim_matches(['"', '\''])))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
@@ -136,9 +136,13 @@ fn read_environment_files(unit: &Unit, properties: &Properties) -> Inspection<Ve
 
 fn unit_environment(properties: &Properties, files: &[String], user: Uid) -> Option<Environment> {
     let home = format!("HOME={}", account(user)?.dir.display());
-    let inline = properties
-        .values("Environment")
-        .flat_map(|value| value.split(' '));
+    let inline = Vec::from_iter(
+        properties
+            .values("Environment")
+            .filter_map(shlex::split)
+            .flatten(),
+    );
+    let inline = inline.iter().map(String::as_str);
     let from_files = files.iter().flat_map(|file| file.lines());
     Some(parse_environment(
         [home.as_str()].into_iter().chain(inline).chain(from_files),

@@ -127,11 +127,7 @@ impl Program {
             Self::from_invocation(kind, &invocation, read_file)
         };
         program.pid = Some(process.pid);
-        // A missing wallet would read as empty, and so make a signer look harmless. With `None`,
-        // its keys count as unreadable.
-        program
-            .wallet
-            .take_if(|dir| !program.is_baker && !dir.exists());
+        program.forget_missing_wallet();
 
         // Any of those lookups fails if the process exits in the meantime.
         if process.has_exited() {
@@ -191,7 +187,14 @@ impl Program {
             program.wallet = None;
             program.address = settings::signer_address(&invocation, None);
         }
+        program.forget_missing_wallet();
         Ok(Some(program))
+    }
+
+    /// We may have misread where a signer's wallet is. A missing wallet would read as empty, and so
+    /// make the signer look harmless, whereas without one its keys count as unreadable.
+    fn forget_missing_wallet(&mut self) {
+        self.wallet.take_if(|dir| !self.is_baker && !dir.exists());
     }
 
     fn from_invocation(
