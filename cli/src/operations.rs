@@ -3,6 +3,7 @@
 //! An operation takes plain values and knows nothing about the command line. It can ask questions
 //! and report its steps through `ui`.
 
+mod arrival;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod config;

@@ -30,9 +30,6 @@ use tezos::{PublicKeyHash, Signature};
 use crate::Result;
 use crate::ui::Progress;
 
-/// Sending keys is slow, because a receiving HSM generates an RSA wrapping key for each one.
-const SEND_KEYS_TIMEOUT: Duration = Duration::from_secs(600);
-
 /// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.
 #[derive(Debug)]
@@ -225,9 +222,8 @@ impl AdminClient {
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>> {
-        let _progress = Progress::start("Sending keys to the other nodes");
         let request = self.http.post(url("/keys/send")).json(&(nodes, keys));
-        self.send(request.timeout(SEND_KEYS_TIMEOUT)).await
+        self.send(request.timeout(Duration::MAX)).await
     }
 
     /// Returns the invitation of the node, if it has one.

@@ -17,16 +17,18 @@ use raft_store::replica::system_clock;
 use rules::names::{Address, NodeName, PEERS_PORT, Version};
 use status::phrasing::duration;
 use status::{Status, manual};
+use tokio::time::sleep;
 
 use self::inviter::InviterClient;
 use super::invite::wait::ADD_TIMEOUT;
 use crate::Result;
-use crate::local::machine::Machine;
+use crate::local::machine::{Machine, POLL_INTERVAL};
+use crate::operations::arrival::Arrival;
 use crate::operations::config::host::{self, HostOptions};
 use crate::operations::config::reconfigure;
+use crate::operations::next_steps;
 use crate::operations::onboarding::device::{self, SignerChoice};
 use crate::operations::onboarding::hsm;
-use crate::operations::{next_steps, with_progress};
 use crate::recovery::backups;
 use crate::ui::{Prompt, Style, Text, output, prompt};
 
@@ -334,17 +336,28 @@ async fn finish(machine: &Machine, response: &JoinResponse) -> Result<()> {
         return Ok(());
     }
 
-    let ready = machine.wait_for_status(ADD_TIMEOUT, |status| is_ready(status, response));
-    let status = with_progress("Joining the cluster", ready).await?;
-    if !is_ready(&status, response) {
-        return Err(ExitError::failed(format!(
-            "the cluster is not ready yet. On {}, run: quorate check",
-            response.host
-        )));
-    }
-
+    wait_until_ready(machine, response).await?;
     backups::back_up(machine).await;
     next_steps::show_status(machine, &machine.admin_client()?.status().await?)
+}
+
+async fn wait_until_ready(machine: &Machine, response: &JoinResponse) -> Result<()> {
+    let node = machine.admin_client()?;
+    let mut arrival = Arrival::start("Joining the cluster");
+
+    while arrival.stalled_for() < ADD_TIMEOUT {
+        let status = node.status().await?;
+        if is_ready(&status, response) {
+            return Ok(());
+        }
+        arrival.observe(&status);
+        sleep(POLL_INTERVAL).await;
+    }
+
+    Err(ExitError::failed(format!(
+        "the cluster is not ready yet. On {}, run: quorate check",
+        response.host
+    )))
 }
 
 fn is_ready(status: &Status, response: &JoinResponse) -> bool {

@@ -1,20 +1,27 @@
 //! Sends secret keys to the nodes that lack them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use node::exit::ExitError;
 use rules::member::Fingerprint;
 use status::phrasing::{explain_withheld_keys, join_with_and};
 use status::{NodeReport, Status};
 use tezos::PublicKeyHash;
+use tokio::time::sleep;
 
 use crate::Result;
+use crate::local::AdminClient;
 use crate::local::machine::Machine;
+use crate::operations::arrival::{Arrival, STATUS_INTERVAL};
 use crate::operations::key::check::{Readiness, report_readiness};
 use crate::operations::key::enrolled;
 use crate::operations::next_steps::show_health;
 use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Prompt, output};
+
+/// A single key can take minutes, because a receiving HSM generates an RSA wrapping key for it.
+const STALL_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Runs `quorate key send`, which also settles the role of a node that has joined without keys.
 pub(crate) async fn run(machine: &Machine, prompt: Prompt) -> Result<()> {
@@ -82,13 +89,33 @@ async fn carry_out(
             confirm(&recipients, &keys, prompt)?;
         }
 
-        failures.extend(node.send_keys(&fingerprints, &keys).await?);
+        failures.extend(tokio::select! {
+            failures = node.send_keys(&fingerprints, &keys) => failures?,
+            error = until_stalled(&node) => return Err(error),
+        });
     }
 
     if !failures.is_empty() {
         return Err(ExitError::failed(failures.join("\n")));
     }
     Ok(())
+}
+
+/// Shows the progress of a delivery, and returns only once there is none.
+async fn until_stalled(node: &AdminClient) -> ExitError {
+    let mut arrival = Arrival::start("Sending keys to the other nodes");
+    while arrival.stalled_for() < STALL_TIMEOUT {
+        sleep(STATUS_INTERVAL).await;
+        // If the node is gone, the delivery's own request explains that.
+        if let Ok(status) = node.status().await {
+            arrival.observe(&status);
+        }
+    }
+
+    ExitError::failed(
+        "the keys have stopped arriving. Run `quorate check` to find the cause, and then `quorate \
+         key send` to send the rest.",
+    )
 }
 
 fn confirm(recipients: &[&NodeReport], keys: &[PublicKeyHash], prompt: Prompt) -> Result<()> {

@@ -13,13 +13,14 @@ use tokio::time::{Instant, sleep};
 use crate::Result;
 use crate::local::AdminClient;
 use crate::local::machine::{Machine, POLL_INTERVAL};
+use crate::operations::arrival::{Arrival, STATUS_INTERVAL};
 use crate::recovery::backups;
 use crate::ui::{Progress, output, prompt};
 
-/// How long new nodes can take to become members and receive their keys.
+/// How long new nodes can take to become members, or to receive their next key.
 pub(crate) const ADD_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// New nodes are usually added well within this time, unless a firewall is in the way.
+/// New nodes usually make progress well within this time, unless a firewall is in the way.
 const FIREWALL_HINT_DELAY: Duration = Duration::from_secs(20);
 
 /// How long `quorate connect --follow` can take to pick up a new node.
@@ -63,12 +64,12 @@ pub(super) async fn until_connected(
 
 /// Waits until the node has added the confirmed machines and sent them the keys.
 pub(super) async fn until_added(machine: &Machine, code: &InvitationCode) -> Result<Invitation> {
-    let _progress = Progress::start("Adding the new nodes");
+    let mut arrival = Arrival::start("Adding the new nodes");
     let node = machine.admin_client()?;
-    let start = Instant::now();
+    let mut last_status = Instant::now();
     let mut has_shown_hint = false;
 
-    while start.elapsed() < ADD_TIMEOUT {
+    while arrival.stalled_for() < ADD_TIMEOUT {
         let invitation = fetch(&node, code).await?;
         if invitation.finished.is_some() {
             // A recovery looks for the nodes listed in the backup, so that list must be current.
@@ -76,7 +77,11 @@ pub(super) async fn until_added(machine: &Machine, code: &InvitationCode) -> Res
             return Ok(invitation);
         }
 
-        if !has_shown_hint && start.elapsed() > FIREWALL_HINT_DELAY {
+        if last_status.elapsed() >= STATUS_INTERVAL {
+            arrival.observe(&node.status().await?);
+            last_status = Instant::now();
+        }
+        if !has_shown_hint && arrival.stalled_for() > FIREWALL_HINT_DELAY {
             show_firewall_hint(&invitation);
             has_shown_hint = true;
         }
