@@ -17,11 +17,9 @@ use rules::state::NodeStatus;
 use status::NodeReport;
 use status::phrasing::NEEDS_DEVICE_ADVICE;
 use tezos::PublicKeyHash;
-use tokio::task::spawn_blocking;
 
 use super::Admin;
 use crate::cluster::KeyReceiver;
-use crate::keys::PastFailures;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
 
@@ -96,7 +94,8 @@ impl Admin {
 
         // A key that has moved to a hardware signer is never sent, even if its key file still
         // exists.
-        if self.observer.facts().is_in_device(&key) {
+        let facts = self.observer.facts();
+        if facts.is_in_device(&key) {
             return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
             } else {
@@ -104,7 +103,7 @@ impl Admin {
             }));
         }
         // Likewise, a leftover full copy of a threshold key must not spread to another machine.
-        if self.observer.facts().shared_keys.contains(&key) {
+        if facts.shared_keys.contains(&key) {
             return Ok(Err(THRESHOLD_KEY_REFUSAL.to_owned()));
         }
 
@@ -119,7 +118,7 @@ impl Admin {
             .deliver_key(recipient.id, key, source.offer())
             .await?
         {
-            Ok(ready) => source.encrypt(ready).await,
+            Ok(ready) => source.encrypt(&self.keyring, ready).await,
             Err(reason) => Err(reason.into()),
         };
         let delivery = match encrypted {
@@ -139,15 +138,8 @@ impl Admin {
         Ok(receipt.map(drop))
     }
 
-    /// Reloads the keystores and checks that `key` is now available, regardless of its policy.
-    async fn load_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
-        let keyring = Arc::clone(&self.keyring);
-        let timeout = self.config.times.operator_deadline;
-        spawn_blocking(move || keyring.reload(PastFailures::Keep, timeout))
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|error| error.message)?;
-
+    /// Checks that `key` is available, regardless of its policy.
+    fn check_received_key(&self, key: PublicKeyHash) -> Result<(), String> {
         for status in self.keyring.status(&[key], None) {
             if let Some(error) = status.error {
                 return Err(error);
@@ -181,7 +173,7 @@ impl KeyReceiver for Admin {
                         .to_owned(),
                 );
             }
-            if self.observer.facts().shared_keys.contains(&key) {
+            if self.observer.is_threshold_key(&key) {
                 return Err(THRESHOLD_KEY_REFUSAL.to_owned());
             }
 
@@ -189,7 +181,7 @@ impl KeyReceiver for Admin {
                 .inbox
                 .lock()
                 .await
-                .receive(&self.config, from, key, step)
+                .receive(&self.config, &self.keyring, from, key, step)
                 .await
                 .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
@@ -199,7 +191,7 @@ impl KeyReceiver for Admin {
                     from = from.0,
                     "received the secret key of {key} from {sender}"
                 );
-                self.load_received_key(key).await?;
+                self.check_received_key(key)?;
             }
             Ok(receipt)
         })

@@ -19,6 +19,11 @@ impl Observer {
             .filter_map(|id| self.diagnostics_of(view, *id))
     }
 
+    pub(crate) fn is_threshold_key(&self, key: &PublicKeyHash) -> bool {
+        let view = self.cluster.view().borrow().clone();
+        self.threshold_keys(&view).contains(key)
+    }
+
     /// Returns the keys that this node or any other member considers to be threshold keys.
     pub(super) fn threshold_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
         // A peer's shares count too, because its diagnostics can be missing or malformed.

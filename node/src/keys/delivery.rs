@@ -35,10 +35,10 @@ use status::manual;
 use tezos::{EncryptedSecretKey, PublicKeyHash, SecretKey};
 use tokio::task::spawn_blocking;
 
-use super::file;
 use super::password::Password;
 use super::pin::PinSource;
 use super::token::token_config;
+use super::{Keyring, PastFailures, file};
 use crate::config::{Config, KeystoreConfig, PasswordSource, TokenSource};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -105,10 +105,16 @@ impl Source {
     }
 
     /// Encrypts the key for the receiver, given its reply to [`Self::offer`].
-    pub(crate) async fn encrypt(self, receipt: Receipt) -> Result<Delivery> {
+    pub(crate) async fn encrypt(
+        self,
+        keyring: &Arc<Keyring>,
+        receipt: Receipt,
+    ) -> Result<Delivery> {
         match (self, receipt) {
             (Self::File(path, password), Receipt::ReadyForFile(receiver_key)) => {
-                spawn_blocking(move || encrypt_file(&path, &password, &receiver_key)).await?
+                let keyring = Arc::clone(keyring);
+                spawn_blocking(move || encrypt_file(&keyring, &path, &password, &receiver_key))
+                    .await?
             }
             (Self::Hsm(mut token, name), Receipt::ReadyForHsm(request)) => {
                 match token.wrap_key(request, &name).await {
@@ -126,11 +132,16 @@ impl Source {
     }
 }
 
-fn encrypt_file(path: &Path, password: &PasswordSource, receiver_key: &[u8]) -> Result<Delivery> {
-    let secret = password.read()?.decrypt_key(&file::read(path)?)?;
+fn encrypt_file(
+    keyring: &Keyring,
+    path: &Path,
+    password: &PasswordSource,
+    receiver_key: &[u8],
+) -> Result<Delivery> {
+    let signer = keyring.files().open_file(path, &password.read()?)?;
 
     let (private_key, public_key) = generate_ephemeral_key()?;
-    let encrypted = secret.encrypt(derive_password(private_key, receiver_key)?.as_bytes())?;
+    let encrypted = signer.encrypt(&derive_password(private_key, receiver_key)?)?;
     Ok(Delivery::File(public_key, encrypted.to_string()))
 }
 
@@ -143,10 +154,12 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Handles one step in the delivery of `key`. Any other key is rejected.
+    /// Handles one step in the delivery of `key`, and rejects any other key. After the last step,
+    /// `keyring` has the key.
     pub(crate) async fn receive(
         &mut self,
         config: &Config,
+        keyring: &Arc<Keyring>,
         sender: NodeId,
         key: PublicKeyHash,
         delivery: Delivery,
@@ -169,11 +182,12 @@ impl Inbox {
                     "the receiving node was not expecting this key; run `quorate key send` again",
                 )?;
                 let (dir, password) = destination_dir(config)?;
+                let keyring = Arc::clone(keyring);
 
                 spawn_blocking(move || {
                     let secret = derive_password(private_key, &sender_key)?
                         .decrypt_key(&encrypted.parse::<EncryptedSecretKey>()?)?;
-                    store_file(&secret, key, &dir, &password)
+                    store_file(&keyring, secret, key, &dir, &password)
                 })
                 .await?
             }
@@ -185,6 +199,12 @@ impl Inbox {
                 let name = wrapped.name.clone();
                 let mut token = open_destination_token(config).await?;
                 token.unwrap_key(*wrapped, &name).await?;
+                // A TPM serves one process at a time.
+                drop(token);
+
+                let keyring = Arc::clone(keyring);
+                let timeout = config.times.operator_deadline;
+                spawn_blocking(move || keyring.reload(PastFailures::Keep, timeout)).await??;
                 Ok(Receipt::Stored)
             }
         }
@@ -193,7 +213,8 @@ impl Inbox {
 
 /// Writes a received secret under this node's own password, if it is the key that was offered.
 fn store_file(
-    secret: &SecretKey,
+    keyring: &Keyring,
+    secret: SecretKey,
     offered: PublicKeyHash,
     dir: &Path,
     password: &PasswordSource,
@@ -202,8 +223,8 @@ fn store_file(
         return Err(WRONG_KEY.into());
     }
 
-    let encrypted = secret.encrypt(password.read()?.as_bytes())?;
-    file::write(dir, secret.public_key(), &encrypted)?;
+    keyring.files().store(dir, &password.read()?, secret)?;
+    keyring.announce_change();
     Ok(Receipt::Stored)
 }
 
@@ -292,6 +313,8 @@ mod tests {
         .unwrap();
         let key = secret.public_key().hash();
 
+        let [sending, receiving] =
+            [&sender, &receiver].map(|config| Arc::new(Keyring::load(&config.keystores).unwrap()));
         let mut inbox = Inbox::default();
         for (offered, from, is_stored) in [
             (other.public_key().hash(), 1, false),
@@ -300,10 +323,10 @@ mod tests {
         ] {
             let source = Source::find(&sender, key).await.unwrap();
             let ready = inbox
-                .receive(&receiver, NodeId(1), offered, source.offer())
+                .receive(&receiver, &receiving, NodeId(1), offered, source.offer())
                 .await
                 .unwrap();
-            let Ok(Delivery::File(public, text)) = source.encrypt(ready).await else {
+            let Ok(Delivery::File(public, text)) = source.encrypt(&sending, ready).await else {
                 panic!("no file")
             };
 
@@ -318,17 +341,17 @@ mod tests {
                 let step = Delivery::File(public.clone(), text.clone());
                 assert_eq!(
                     inbox
-                        .receive(&receiver, NodeId(from), offered, step)
+                        .receive(&receiver, &receiving, NodeId(from), offered, step)
                         .await
                         .is_ok(),
                     expected
                 );
             }
 
-            let keys = super::super::Keyring::load(&receiver.keystores)
-                .unwrap()
-                .public_keys();
-            assert_eq!(keys.contains(secret.public_key()), is_stored);
+            let restarted = Keyring::load(&receiver.keystores).unwrap();
+            for keys in [receiving.public_keys(), restarted.public_keys()] {
+                assert_eq!(keys.contains(secret.public_key()), is_stored);
+            }
         }
     }
 }

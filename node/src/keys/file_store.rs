@@ -6,13 +6,14 @@
 //! connect in the background, where a mistake couldn't fail the load.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
 use parking_lot::{Mutex, RwLock};
-use tezos::{Digest, PublicKey, PublicKeyHash};
+use tezos::{Digest, PublicKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
@@ -73,6 +74,39 @@ impl FileKeystore {
         result
     }
 
+    /// Opens one key file, without changing the keys in use.
+    pub(super) fn open_file(
+        &self,
+        path: &Path,
+        password: &Password,
+    ) -> Result<Arc<MemorySigner>, ExitError> {
+        let (_cache_key, signer) = self.cache.lock().open_key(path, password)?;
+        Ok(signer)
+    }
+
+    /// Writes a key file and starts using its key, which needs no reload of the other files.
+    pub(super) fn store(
+        &self,
+        dir: &Path,
+        password: &Password,
+        secret: SecretKey,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let signer = Arc::new(MemorySigner::new(secret)?);
+        let encrypted = signer.encrypt(password)?;
+
+        // Holding this lock keeps a concurrent reload from dropping the key again.
+        let mut cache = self.cache.lock();
+        file::write(dir, signer.public_key(), &encrypted)?;
+        cache
+            .signers
+            .insert(cache_key(&encrypted, password), Arc::clone(&signer));
+        self.secrets
+            .write()
+            .signers
+            .insert(signer.public_key().hash(), signer);
+        Ok(())
+    }
+
     pub(super) fn add_share(&self, share: Arc<Share>) {
         share::add(&mut self.secrets.write().shares, share);
     }
@@ -120,7 +154,7 @@ impl Keystore for FileKeystore {
 /// The secrets that the previous load decrypted, indexed by [`cache_key`].
 #[derive(Default)]
 struct DecryptionCache {
-    signers: BTreeMap<Digest, Arc<dyn Signer>>,
+    signers: BTreeMap<Digest, Arc<MemorySigner>>,
     shares: BTreeMap<Digest, Arc<Share>>,
 }
 
@@ -185,7 +219,7 @@ impl DecryptionCache {
         &self,
         path: &Path,
         password: &Password,
-    ) -> Result<(Digest, Arc<dyn Signer>), ExitError> {
+    ) -> Result<(Digest, Arc<MemorySigner>), ExitError> {
         let encrypted = file::read(path)?;
         let cache_key = cache_key(&encrypted, password);
         if let Some(signer) = self.signers.get(&cache_key) {

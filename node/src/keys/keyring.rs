@@ -236,7 +236,7 @@ impl Keyring {
         }
 
         let mut problems = self.refresh_stores(timeout);
-        self.changes.send_replace(());
+        self.announce_change();
 
         problems.warnings.extend(self.share_ring().share_problems());
         problems
@@ -262,6 +262,15 @@ impl Keyring {
             }
         }
         problems
+    }
+
+    pub(super) const fn files(&self) -> &FileKeystore {
+        &self.files
+    }
+
+    /// Tells the subscribers to [`Self::changes`] that the keys have changed.
+    pub(super) fn announce_change(&self) {
+        self.changes.send_replace(());
     }
 
     /// Checks that the key files would open after a restart, without changing the keys in use.

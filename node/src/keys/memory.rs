@@ -14,9 +14,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join};
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use raft_store::runtime;
-use tezos::{Curve, PublicKey, SecretKey};
+use tezos::{Curve, EncryptedSecretKey, PublicKey, RandomnessError, SecretKey};
 
 use super::mlock::lock_memory;
+use super::password::Password;
 use super::{SignError, Signer};
 
 /// Signed when a key is opened. It is not a Tezos message, and its signature is discarded.
@@ -53,6 +54,14 @@ impl MemorySigner {
             secret: Arc::new(secret),
             copy: Arc::new(copy),
         })
+    }
+
+    /// Encrypts the key, as for a key file.
+    pub(super) fn encrypt(
+        &self,
+        password: &Password,
+    ) -> Result<EncryptedSecretKey, RandomnessError> {
+        self.secret.encrypt(password.as_bytes())
     }
 
     /// Simulates memory corruption after the self-test.
