@@ -217,6 +217,8 @@ impl AdminClient {
     }
 
     /// Sends secret keys to the nodes with these fingerprints. Returns a message for each failure.
+    ///
+    /// This has no timeout, because only the caller can see whether the keys are still arriving.
     pub async fn send_keys(
         &self,
         nodes: &[Fingerprint],

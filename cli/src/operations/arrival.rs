@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use rules::NodeId;
 use status::Status;
-use status::phrasing::count_noun;
 use tokio::time::Instant;
 
 use crate::ui::Progress;
+use crate::ui::prompt::singular_or_plural;
 
 /// A status takes longer with many keys, so asking more often would slow their delivery.
 pub(super) const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,13 +43,10 @@ impl Arrival {
             missing = missing.max(node.unusable_keys().count());
         }
 
+        let keys = singular_or_plural(missing, "key", "keys");
         let message = match missing {
             0 => self.activity.to_owned(),
-            _ => format!(
-                "{}, with {} to go",
-                self.activity,
-                count_noun(missing, "key")
-            ),
+            _ => format!("{}, with {missing} {keys} to go", self.activity),
         };
         self.progress.update(&message, None);
     }
