@@ -2,7 +2,8 @@
 # the rest by email. Replace the uppercase placeholders, the chat ID and the example.com addresses.
 route:
   receiver: mailbox
-  group_by: [alertname]
+  # Each cluster has its own job, so that a test cluster's alert can't pass for a Mainnet one.
+  group_by: [alertname, job]
   group_wait: 10s
   group_interval: 1m
   repeat_interval: 12h
@@ -32,7 +33,7 @@ receivers:
         chat_id: 1234567
         parse_mode: ""
         message: &message |
-          {{ range .Alerts }}{{ if eq .Status "resolved" }}Resolved: {{ end }}{{ .Annotations.summary }}
+          {{ range .Alerts }}{{ .Labels.job }}: {{ if eq .Status "resolved" }}Resolved: {{ end }}{{ .Annotations.summary }}
           {{ .Annotations.description }}
           {{ end }}
 
@@ -47,7 +48,7 @@ receivers:
         headers:
           # The alerts of one email can have different summaries, so the first stands for them all.
           Subject: >-
-            Quorate: {{ if eq .Status "resolved" }}Resolved: {{ (index .Alerts 0).Annotations.summary }}{{ else }}{{
-            (index .Alerts.Firing 0).Annotations.summary }}{{ end }}
+            {{ .GroupLabels.job }}: {{ if eq .Status "resolved" }}Resolved: {{ (index .Alerts 0).Annotations.summary
+            }}{{ else }}{{ (index .Alerts.Firing 0).Annotations.summary }}{{ end }}
         html: ""
         text: *message

@@ -75,6 +75,7 @@ impl Client {
             .timeout(options.response_timeout)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
+            .user_agent("quorate")
             .build()
             .map_err(|error| format!("cannot initialize the HTTP client: {error}"))?;
 

@@ -19,7 +19,9 @@ pub fn https_builder() -> reqwest::ClientBuilder {
     // reqwest needs a TLS provider even for plain HTTP. An error means that one is already
     // installed.
     drop(default_provider().install_default());
-    reqwest::Client::builder().no_proxy()
+    // Web firewalls can refuse a request without a user agent. A third party doesn't need to know
+    // our version.
+    reqwest::Client::builder().no_proxy().user_agent("quorate")
 }
 
 /// Returns a client that suits the scheme of `url` and doesn't follow redirects.
@@ -99,6 +101,7 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     use reqwest::dns::{Name, Resolve, Resolving};
+    use tokio::io::{AsyncBufReadExt as _, BufReader};
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
@@ -127,6 +130,26 @@ mod tests {
 
         let diagnosis = describe_failure(address, Duration::from_millis(100)).await;
         assert_eq!(diagnosis, "request timed out");
+    }
+
+    #[tokio::test]
+    async fn a_request_names_quorate_without_its_version() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(builder().build().unwrap().get(url).send());
+
+        let (stream, _) = listener.accept().await.unwrap();
+        let mut lines = BufReader::new(stream).lines();
+        let mut headers = Vec::new();
+        while let Some(line) = lines.next_line().await.unwrap()
+            && !line.is_empty()
+        {
+            headers.push(line);
+        }
+        assert!(
+            headers.iter().any(|line| line == "user-agent: quorate"),
+            "{headers:?}"
+        );
     }
 
     #[tokio::test]

@@ -189,7 +189,7 @@ async fn alertmanager_delivers_an_alert_to_telegram() {
     let alertmanager = Monitor::start("prometheus-alertmanager", &config);
 
     let alert = json!([{
-        "labels": { "alertname": "QuorateNoLeader", "severity": "page" },
+        "labels": { "alertname": "QuorateNoLeader", "severity": "page", "job": "mainnet" },
         "annotations": { "summary": "Quorate has no leader and cannot sign" },
     }]);
     let http = http_client::builder().build().unwrap();
@@ -215,11 +215,12 @@ async fn alertmanager_delivers_an_alert_to_telegram() {
         text.push_str(&String::from_utf8_lossy(&bytes[..length]));
     }
     assert!(text.starts_with("POST /botBOT_TOKEN/sendMessage"), "{text}");
+    assert!(text.contains("mainnet: Quorate has no leader"), "{text}");
 
     // The general alert pages only for a cluster that has no more specific one.
     let url = format!("{}/api/v2/alerts", alertmanager.url);
     let general = json!([
-        { "labels": { "alertname": "QuorateUrgentProblem", "severity": "page" } },
+        { "labels": { "alertname": "QuorateUrgentProblem", "severity": "page", "job": "mainnet" } },
         { "labels": { "alertname": "QuorateUrgentProblem", "severity": "page", "job": "other" } },
     ]);
     http.post(&url).json(&general).send().await.unwrap();

@@ -340,6 +340,23 @@ async fn a_stopped_signer_is_reported_wherever_its_unit_names_the_wallet() {
 
 #[tokio::test]
 #[ignore = "needs root and systemd-nspawn"]
+async fn the_load_balancer_listens_only_on_an_address_of_this_host() {
+    let host = enrolled_baker().await;
+    // The container's own `/proc/sys` is read-only.
+    host.paste(
+        "mkdir /run/proc && mount -t proc proc /run/proc &&
+        echo 1 >/run/proc/sys/net/ipv4/ip_nonlocal_bind",
+    );
+
+    host.assert_fails(
+        "quorate connect 127.0.0.2 --listen 10.99.0.11:6732 --yes",
+        "does not belong to this host",
+    );
+    host.paste("test ! -e /etc/quorate/haproxy.cfg");
+}
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_unit_that_depends_on_the_packaged_baker_keeps_running() {
     let host = enrolled_baker().await;
     host.paste("systemd-run --unit watcher -p PartOf=octez-baker.service /bin/sleep infinity");

@@ -18,6 +18,7 @@ use crate::baker_host::record::{ConnectionRecord, Node};
 use crate::baker_host::slot::ConnectionSlot;
 use crate::baker_host::{addresses, nodes, services};
 use crate::local::machine::Machine;
+use crate::local::network::is_own;
 use crate::local::old_signer::active_signers;
 use crate::local::wallets::Wallet;
 use crate::ui::{Progress, Prompt, output};
@@ -387,6 +388,10 @@ fn check_free(inventory: &HostInventory, address: SocketAddr) -> Result<SocketAd
         .any(|other| other.frontend().accepts(address))
     {
         return Err("it belongs to another cluster's load balancer".to_owned());
+    }
+    // With `ip_nonlocal_bind`, which we advise for this host, binding succeeds for any address.
+    if !is_own(address.ip()) {
+        return Err("it does not belong to this host".to_owned());
     }
     TcpListener::bind(address)
         .map(|_| address)
