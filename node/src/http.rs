@@ -3,9 +3,7 @@
 //! The signer API and the health checks each run their own instance, so that overloading one
 //! doesn't affect the other (R43).
 
-mod chunks;
 mod connections;
-mod parse_errors;
 pub mod tls;
 
 use std::convert::Infallible;
@@ -30,10 +28,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
-use self::chunks::ChunkObserver;
-pub use self::chunks::DeclaredSize;
 use self::connections::{ConnectionLimiter, ConnectionPermit};
-use self::parse_errors::ParseErrors;
 use crate::config::Limits;
 
 /// Handles the requests on one port. It always returns a response.
@@ -144,16 +139,9 @@ impl Connection {
         H: Handler,
     {
         let permit = &self.permit;
-        // hyper doesn't expose the declared size of a chunk, so we watch the raw bytes. That lets a
-        // handler reject an oversized body before its data arrives.
-        let (reader, writer) = tokio::io::split(stream);
-        let (reader, declared_size) = ChunkObserver::new(reader);
-        let stream = tokio::io::join(reader, writer);
-
         let service = service_fn(move |mut request: Request<Incoming>| {
             // Handlers report the client's address in logs and on the status page.
             request.extensions_mut().insert(peer);
-            request.extensions_mut().insert(declared_size.clone());
             let response = Arc::clone(&handler).handle(request);
             async move { Ok::<_, Infallible>(permit.while_busy(response).await) }
         });
@@ -162,8 +150,7 @@ impl Connection {
             .header_read_timeout(self.limits.header_time)
             .max_headers(HEADER_LINES_MAX)
             .max_header_size(self.limits.header_bytes_max)
-            // hyper answers an unparsable request with an empty error; the wrapper adds a body.
-            .serve_connection(ParseErrors::new(TokioIo::new(stream)), service);
+            .serve_connection(TokioIo::new(stream), service);
 
         let mut connection = pin!(connection);
         let result = tokio::select! {

@@ -9,9 +9,8 @@ use tokio::time::timeout;
 
 use super::error::RequestError;
 use crate::config::Limits;
-use crate::http::DeclaredSize;
 
-/// Reads the whole body. Fails early if `Content-Length` or a chunk size exceeds the limit.
+/// Reads the whole body. Fails early if `Content-Length` exceeds the limit.
 pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Bytes, RequestError> {
     let bytes_max = limits.body_bytes_max;
     let declared_size = usize::try_from(request.body().size_hint().lower()).unwrap_or(usize::MAX);
@@ -20,19 +19,10 @@ pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Byte
         return Err(RequestError::BodyTooLarge(bytes_max));
     }
 
-    // A chunked body has no `Content-Length`, and hyper doesn't expose its chunk headers. The
-    // connection adds up their sizes, so that we can reject the body before its data arrives.
-    let chunk_sizes = request.extensions().get::<DeclaredSize>().cloned();
-    let oversized_chunk = async { chunk_sizes?.exceeds(bytes_max).await };
     let mut body = request.into_body();
-    let result = tokio::select! {
-        biased;
-        collected = timeout(limits.body_time, collect(&mut body, bytes_max)) => {
-            collected.unwrap_or(Err(RequestError::BodyTimeout(limits.body_time)))
-        }
-        Some(_) = oversized_chunk => Err(RequestError::BodyTooLarge(bytes_max)),
-    };
-
+    let result = timeout(limits.body_time, collect(&mut body, bytes_max))
+        .await
+        .unwrap_or(Err(RequestError::BodyTimeout(limits.body_time)));
     if let Err(RequestError::BodyTooLarge(_)) = result {
         drain(body, limits);
     }

@@ -25,7 +25,7 @@ pub(crate) use self::description::ErrorDescription;
 pub use self::description::RefusalContext;
 pub use self::failed::Failed;
 pub use self::refused::{Refused, UNKNOWN_KEY_MARKER};
-pub(crate) use self::response::{empty, error_trace, error_trace_body, json, text};
+pub(crate) use self::response::{empty, error_trace, json, text};
 
 /// The outcome of a request. Followers relay it unchanged, so a refusal stays a refusal (R21).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -202,7 +202,6 @@ async fn invalid_http_gets_an_error() {
     ] {
         let response = server.exchange(&request).await;
         assert_eq!(status(&response), 400, "{request}\n{response}");
-        assert!(!message(&response).is_empty(), "{request}");
     }
     assert_eq!(server.signer.signed(), 0);
 }

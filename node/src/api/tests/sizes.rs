@@ -7,8 +7,8 @@ use super::*;
 async fn a_body_that_is_too_large_is_refused_unread() {
     let server = start_server(|config| {
         config.limits.body_bytes_max = 2_048;
-        // Waiting for a body would fail this test.
         // Long enough that the test times out if the server waits for the body.
+        config.limits.body_time = TEST_TIMEOUT.saturating_mul(2);
     })
     .await;
     let long = format!("\"{}\"", "1".repeat(4_000));
@@ -48,43 +48,44 @@ async fn a_body_that_is_too_large_is_refused_unread() {
 }
 
 #[tokio::test]
-async fn a_chunk_that_is_too_large_is_refused_unread_r44() {
+async fn a_chunked_body_is_limited_in_size_and_time_r44() {
     let server = start_server(|config| {
         config.limits.body_bytes_max = 2_048;
-        config.limits.body_time = TEST_TIMEOUT.saturating_mul(2);
+        config.limits.body_time = Duration::from_millis(500);
     })
     .await;
     let key = server.signer.key().hash();
     let head =
         format!("POST /keys/{key} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
-    let text = json_hex(&attestation(10, 1));
-    // The data in these chunks is hexadecimal, so it could be mistaken for chunk sizes.
-    let pieces = text
-        .as_bytes()
-        .chunks(8)
-        .map(String::from_utf8_lossy)
-        .map(|piece| format!("{:x}\r\n{piece}\r\n", piece.len()));
-    let good = format!("{head}{}0\r\n\r\n", pieces.collect::<String>());
+    let filler = |length| "x".repeat(length);
 
-    let before = [server.post_request(&text, ""), good].concat();
-
-    for chunks in [
-        "ffffffffffffffff\r\n",
-        "801\r\n\"13",
-        "0FFF;name=value\r\n",
-        "2\r\n\"1\r\n7ff\r\n",
+    // None of these bodies is ever finished.
+    for (case, chunks, expected) in [
+        ("a huge chunk", format!("fffffff\r\n{}", filler(2_049)), 413),
+        ("many chunks", "1\r\nx\r\n".repeat(2_049), 413),
+        ("a huge chunk without data", "fffffff\r\n".to_owned(), 408),
+        (
+            "an overflowing size",
+            format!("{}\r\n", "f".repeat(17)),
+            400,
+        ),
+        ("an endless extension", format!("1;{}", filler(17_000)), 400),
+        (
+            "an endless trailer",
+            format!("0\r\nx: {}", filler(17_000)),
+            400,
+        ),
     ] {
         let mut stream = server.connect().await;
-        let requests = format!("{before}{head}{chunks}");
-        stream.write_all(requests.as_bytes()).await.unwrap();
-        for expected in [200, 200, 413] {
-            assert_eq!(
-                status(&read_response(&mut stream).await),
-                expected,
-                "{chunks}"
-            );
-        }
+        let request = format!("{head}{chunks}");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        assert_eq!(
+            status(&read_response(&mut stream).await),
+            expected,
+            "{case}"
+        );
     }
+    assert_eq!(server.signer.signed(), 0);
 }
 
 #[tokio::test]

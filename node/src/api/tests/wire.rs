@@ -157,10 +157,6 @@ async fn headers_have_a_maximum_number_and_size_r44() {
         .exchange(format!("GET /authorized_keys HTTP/1.1\r\n{many}\r\n"))
         .await;
     assert_eq!(status(&response), 431, "{response}");
-    assert_eq!(
-        message(&response),
-        "the request headers are too large; send fewer or shorter headers"
-    );
 
     let long = "z".repeat(20_000);
     let response = server
@@ -169,10 +165,11 @@ async fn headers_have_a_maximum_number_and_size_r44() {
         ))
         .await;
     assert_eq!(status(&response), 431, "{response}");
-    assert_eq!(
-        message(&response),
-        "the request headers are too large; send fewer or shorter headers"
-    );
+
+    let response = server
+        .exchange(format!("GET /{long} HTTP/1.1\r\n\r\n"))
+        .await;
+    assert_eq!(status(&response), 431, "{response}");
 }
 
 #[tokio::test]

@@ -8,16 +8,12 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde_json::json;
 
-/// Creates an error response whose `message` Octez shows to the user.
+/// Creates an *error trace*, Octez's JSON format for RPC errors. Octez shows `message` to the user.
 pub(crate) fn error_trace(status: StatusCode, message: &str) -> Response<Full<Bytes>> {
-    json(status, &error_trace_body(message))
-}
-
-/// Wraps `message` in an *error trace*, Octez's JSON format for RPC errors.
-pub(crate) fn error_trace_body(message: &str) -> serde_json::Value {
     // Octez classifies its generic `failure` error as "temporary". We use it for every error, so it
     // doesn't mean that a retry will succeed.
-    json!([{ "kind": "temporary", "id": "failure", "msg": message }])
+    let trace = json!([{ "kind": "temporary", "id": "failure", "msg": message }]);
+    json(status, &trace)
 }
 
 /// Creates a response with minified JSON and a trailing newline.
