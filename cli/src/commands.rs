@@ -143,7 +143,7 @@ pub fn main() -> ExitCode {
     let arguments = pasted::clean_arguments(env::args_os());
     let cli = match parse(&arguments) {
         Ok(cli) => cli,
-        Err(error) => return print_usage(&error, &arguments),
+        Err(error) => return print_usage(&error),
     };
 
     for argument in arguments.iter().filter_map(|argument| argument.to_str()) {
@@ -206,7 +206,7 @@ fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
 }
 
 /// Prints a usage error, or the help or version, which clap also reports as errors.
-fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+fn print_usage(error: &clap::Error) -> ExitCode {
     if !error.use_stderr() {
         output::print_with(|| error.print());
         let is_guided = false;
@@ -219,7 +219,6 @@ fn print_usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
         // The message quotes the offending argument, so it must pass through our redaction.
         output::note(error.to_string().trim_end());
     }
-    pasted::report_invisible_characters(arguments);
     ExitCode::from(Exit::Config.code())
 }
 

@@ -123,9 +123,7 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
 fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     let preceding = error.span().and_then(|span| text.get(..span.start));
     let line = preceding.unwrap_or_default().split('\n').count();
-    let reason =
-        input::suspicious_character_hint(text, error).unwrap_or_else(|| error.message().to_owned());
-    format!("line {line}: {reason}")
+    format!("line {line}: {}", error.message())
 }
 
 /// Builds the enrollment of a new key, with defaults for the settings that `policy` omits.

@@ -1,8 +1,8 @@
 //! Reads files and values supplied by users.
 //!
 //! Editors, shells and terminals alter text in predictable ways: they add a byte order mark, save
-//! as UTF-16, or mix their own messages into a command's output. This module undoes what it safely
-//! can, and explains the rest.
+//! as UTF-16, or mix their own messages into a command's output. This module undoes those changes.
+//! Anything else gets its parser's error.
 //!
 //! **Invariant:** errors never quote a file's content, because it may be a secret.
 
@@ -18,9 +18,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use zeroize::Zeroizing;
 
-pub use errors::{ReadError, suspicious_character_hint, with_advice};
+pub use errors::{ReadError, with_advice};
 pub use json::{extract_json, parse_untrusted_json};
 pub use paths::{expand_path, expand_path_argument, is_hidden};
 pub use secrets::{check_not_secret, starts_secret_key, without_secrets};
@@ -30,15 +31,6 @@ pub const CONFIG_BYTES_MAX: usize = 1024 * 1024;
 
 /// The maximum size of an exported file. A thousand keys on four chains take one mebibyte.
 pub const EXPORT_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// The magic bytes of common compression formats, and the program that unpacks each.
-const COMPRESSION_FORMATS: [(&[u8], &str); 5] = [
-    (b"\x1f\x8b", "gunzip"),
-    (b"PK\x03\x04", "unzip"),
-    (b"BZh", "bunzip2"),
-    (b"\xfd7zXZ", "unxz"),
-    (b"\x28\xb5\x2f\xfd", "unzstd"),
-];
 
 /// Reads a text file or a pipe.
 pub fn read_text_file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, ReadError> {
@@ -95,50 +87,30 @@ pub fn has_newer_format(json: &[u8], supported: u32) -> bool {
     serde_json::from_slice::<Header>(json).is_ok_and(|header| header.format > supported)
 }
 
-/// Decodes UTF-8 or UTF-16 text.
+/// Decodes UTF-8, or UTF-16 that starts with a byte order mark.
 pub fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
-    let bytes = to_utf8(bytes)?;
-    std::str::from_utf8(&bytes)
-        .map(|text| Zeroizing::new(text.to_owned()))
-        .map_err(|error| {
-            let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            let lines = before.iter().filter(|byte| **byte == b'\n').count();
-            let line = lines.saturating_add(1);
-            format!("line {line} is not UTF-8 text; save the file as UTF-8")
-        })
+    decode_text_as(UTF_8, bytes)
 }
 
-/// Converts UTF-16 to UTF-8 and strips any byte order mark. Other input is returned unchanged,
-/// because a password doesn't have to be valid UTF-8.
-pub fn to_utf8(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
-    for (magic, program) in COMPRESSION_FORMATS {
-        if bytes.starts_with(magic) {
-            return Err(format!("is compressed; run `{program}` on it first"));
-        }
-    }
+/// Decodes text in `encoding`, unless it starts with the byte order mark of another one.
+pub(crate) fn decode_text_as(
+    encoding: &'static Encoding,
+    bytes: &[u8],
+) -> Result<Zeroizing<String>, String> {
+    let mut decoder = encoding.new_decoder();
+    // Allocate up front, because growing the string would leave copies of a secret in memory.
+    let capacity = decoder
+        .max_utf8_buffer_length_without_replacement(bytes.len())
+        .ok_or("is too large")?;
+    let mut text = Zeroizing::new(String::with_capacity(capacity));
 
-    match bytes {
-        [0xef, 0xbb, 0xbf, text @ ..] => Ok(Zeroizing::new(text.to_vec())),
-        [0xff, 0xfe, text @ ..] => decode_utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => decode_utf16(text, u16::from_be_bytes),
-        // Without a byte order mark, the zero byte of an initial ASCII character gives UTF-16 away.
-        [1..=0xff, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
-        [0, 1..=0xff, ..] => decode_utf16(bytes, u16::from_be_bytes),
-        _ => Ok(Zeroizing::new(bytes.to_vec())),
+    let is_last = true;
+    let (result, _read) = decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+    if result != DecoderResult::InputEmpty {
+        let line = text.split('\n').count();
+        return Err(format!(
+            "is not UTF-8 text at line {line}; check that this is the right file, and save it as UTF-8"
+        ));
     }
-}
-
-fn decode_utf16(text: &[u8], to_unit: fn([u8; 2]) -> u16) -> Result<Zeroizing<Vec<u8>>, String> {
-    const INVALID: &str = "is damaged or is not a text file";
-
-    let (pairs, rest) = text.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(INVALID.to_owned());
-    }
-
-    let mut decoded = Zeroizing::new(String::with_capacity(text.len().saturating_mul(2)));
-    for character in char::decode_utf16(pairs.iter().copied().map(to_unit)) {
-        decoded.push(character.map_err(|_unpaired_surrogate| INVALID)?);
-    }
-    Ok(Zeroizing::new(decoded.as_bytes().to_vec()))
+    Ok(text)
 }

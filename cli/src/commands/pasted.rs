@@ -2,10 +2,7 @@
 
 use std::ffi::OsString;
 
-use tezos::sanitize::single_line;
-use tezos::user_input::{is_hidden, trim};
-
-use crate::ui::output;
+use tezos::user_input::trim;
 
 /// Strips whitespace, quotes and invisible characters from both ends of each argument, and splits
 /// lists of cluster members into separate arguments.
@@ -35,16 +32,4 @@ fn split_members(list: &str) -> Vec<OsString> {
         .filter(|member| !member.is_empty())
         .map(OsString::from)
         .collect()
-}
-
-/// Explains a usage error about an argument that looks correct on the screen.
-pub(super) fn report_invisible_characters(arguments: &[OsString]) {
-    for text in arguments.iter().filter_map(|argument| argument.to_str()) {
-        if text.contains(is_hidden) {
-            output::error(&format!(
-                "{} contains an invisible character; type it instead of pasting it",
-                single_line(text)
-            ));
-        }
-    }
 }

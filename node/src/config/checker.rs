@@ -35,9 +35,7 @@ impl<'a> Checker<'a> {
         };
 
         for error in errors {
-            let text = input::suspicious_character_hint(text, &error).unwrap_or_else(|| {
-                format!("{}; fix the TOML syntax of this line", error.message())
-            });
+            let text = format!("{}; fix the TOML syntax of this line", error.message());
             checker.error_at(error.span(), "", text);
         }
         checker.finish()?;

@@ -23,10 +23,6 @@ pub fn extract_json(text: &str) -> Result<&str, String> {
             Err("is empty, so the export or the copy probably failed; export it again".to_owned())
         }
         Some('{' | '[') => Ok(json),
-        Some('<') => Err("is a web page, not JSON; export it again".to_owned()),
-        Some(_) if json.lines().next().is_some_and(|line| line.contains(',')) => {
-            Err("is CSV; export it as JSON".to_owned())
-        }
         Some(_) => Err("is not JSON; export it as JSON".to_owned()),
     }
 }

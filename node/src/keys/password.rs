@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use tezos::user_input::{is_hidden, trim};
 use tezos::{DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
@@ -20,6 +21,8 @@ use crate::input;
 
 /// The maximum length of a password, so that a wrong path does not read a whole disk.
 const PASSWORD_BYTES_MAX: usize = 4_096;
+
+const UTF_8_BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// A password that is zeroized on drop and redacted in `Debug` output.
 pub struct Password {
@@ -169,10 +172,22 @@ fn read_file(path: &Path, forbidden: u32) -> Result<Password, ExitError> {
     Password::first_line(&bytes, &path.display().to_string())
 }
 
-/// Normalizes the text encoding. A password can be any bytes, so input that doesn't look like text
-/// is returned unchanged.
+/// Converts text to UTF-8 without a byte order mark. A password can be any bytes, so other input is
+/// kept.
+///
+/// **Invariant:** the result for any input never changes, because keys are encrypted with it.
 fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
-    input::to_utf8(bytes).unwrap_or_else(|_no_text| Zeroizing::new(bytes.to_vec()))
+    // Without a byte order mark, the zero byte of an initial ASCII character gives UTF-16 away.
+    let encoding = match bytes {
+        [1..=0xff, 0, ..] => UTF_16LE,
+        [0, 1..=0xff, ..] => UTF_16BE,
+        _ => UTF_8,
+    };
+
+    Zeroizing::new(match input::decode_text_as(encoding, bytes) {
+        Ok(text) => text.as_bytes().to_vec(),
+        Err(_not_text) => bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes).to_vec(),
+    })
 }
 
 /// Splits `bytes` at LF and CRLF line endings.

@@ -279,6 +279,28 @@ fn a_password_is_the_same_however_it_was_saved_r34() {
     assert!(text.contains("a trailing space"), "{text}");
 }
 
+/// Keys are encrypted with the decoded password, so none of these results may ever change.
+#[test]
+fn every_password_file_keeps_its_meaning_r34() {
+    for (saved, password) in [
+        (&b"Zo\xc3\xab\n"[..], &b"Zo\xc3\xab"[..]),
+        (b"\xef\xbb\xbfZo\xc3\xab\r\n", b"Zo\xc3\xab"),
+        (b"\xff\xfeZ\0o\0\xeb\0\n\0", b"Zo\xc3\xab"),
+        (b"\xfe\xff\0Z\0o\0\xeb\0\n", b"Zo\xc3\xab"),
+        (b"Z\0o\0\xeb\0\n\0", b"Zo\xc3\xab"),
+        (b"\0Z\0o\0\xeb\0\n", b"Zo\xc3\xab"),
+        (b"Zo\xeb\n", b"Zo\xeb"),
+        (b"\xef\xbb\xbfZo\xeb\n", b"Zo\xeb"),
+        (b"\xef\xbb\xbf\xef\xbb\xbfZ", b"\xef\xbb\xbfZ"),
+        (b"\xff\xfeZ\0o", b"\xff\xfeZ\0o"),
+        (b"\xff\xfe\0\xd8Z\0", b"\xff\xfe\0\xd8Z\0"),
+        (b"\x1f\x8b\x08", b"\x1f\x8b\x08"),
+    ] {
+        let read = password::Password::first_line(saved, "the file").unwrap();
+        assert_eq!(read.as_bytes(), password, "{saved:?}");
+    }
+}
+
 #[test]
 fn a_password_may_look_like_another_kind_of_file_r34() {
     for password in ["BZh91AY", "a\0b", "a\0b\0"] {

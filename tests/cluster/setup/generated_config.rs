@@ -135,7 +135,7 @@ fn additions_have_the_size_limit_and_encodings_of_other_user_written_files() {
 
     for (command, reason) in [
         ("echo global; seq -f '# %070g' 20000", "is larger than"),
-        (r"printf 'global\n# caf\351\n'", "line 2 is not UTF-8"),
+        (r"printf 'global\n# caf\351\n'", "not UTF-8 text at line 2"),
     ] {
         save(command);
         let error = site.script(5, CONNECT).unwrap_err();

@@ -35,14 +35,8 @@ fn encoding_and_stray_whitespace_do_not_change_the_config() {
     }
 
     for (invalid, expected) in [
-        (
-            MINIMAL.replace('"', "”"),
-            "1: contains the character ” instead",
-        ),
-        (
-            MINIMAL.replace("= ", "=\u{a0}"),
-            "1: contains the character U+00A0",
-        ),
+        (MINIMAL.replace('"', "”"), "fix the TOML syntax"),
+        (MINIMAL.replace("= ", "=\u{a0}"), "fix the TOML syntax"),
         ("#".repeat(BYTES_MAX + 1), "larger than"),
     ] {
         let error = load(invalid.as_bytes()).unwrap_err();
@@ -50,7 +44,7 @@ fn encoding_and_stray_whitespace_do_not_change_the_config() {
     }
 
     let latin = load(b"# Z\xfcrich\n").unwrap_err();
-    assert!(latin.contains("save the file as UTF-8"), "{latin}");
+    assert!(latin.contains("save it as UTF-8"), "{latin}");
 }
 
 #[test]
