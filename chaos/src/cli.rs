@@ -30,8 +30,6 @@ enum Command {
     Operator(crate::operator::Args),
     /// Benchmark three real nodes against this machine's lower bound
     Bench(crate::bench::Args),
-    /// Mount a file system that loses unsynced writes on command
-    Lossyfs(lossyfs::cli::Args),
     /// Show how to run the mutation tests, which add deliberate bugs to the signer
     Mutants,
     /// Simulate clusters and faults deterministically, in virtual time
@@ -49,7 +47,6 @@ impl Cli {
             Command::Long(args) => crate::real::long(&args),
             Command::Operator(args) => crate::operator::run(&args),
             Command::Bench(args) => crate::bench::run(&args),
-            Command::Lossyfs(args) => lossyfs::cli::run(&args),
             Command::Mutants => mutants(),
             Command::Sim(args) => crate::sim::run(&args),
             Command::Check(args) => check::run(&args),

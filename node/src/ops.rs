@@ -175,10 +175,10 @@ impl Handler for Ops {
     }
 }
 
-fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<&'a str> {
-    query?
-        .split('&')
-        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+fn parameter(query: Option<&str>, name: &str) -> Option<String> {
+    form_urlencoded::parse(query?.as_bytes())
+        .find(|(key, _)| key == name)
+        .map(|(_, value)| value.into_owned())
 }
 
 /// Returns the node list, signed together with the caller's nonce.
@@ -189,7 +189,7 @@ fn membership(
 ) -> Response<Full<Bytes>> {
     // Baker hosts poll this route, so it is also where they introduce themselves.
     if let Some(caller) = caller
-        && let Some(Ok(name)) = parameter(query, "host").map(str::parse)
+        && let Some(Ok(name)) = parameter(query, "host").map(|name| name.parse())
     {
         observer.record_host_name(caller, name);
     }

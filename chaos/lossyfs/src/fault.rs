@@ -7,11 +7,9 @@ use std::{
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use serde::{Deserialize, Serialize};
 
 /// When the power is cut, relative to an fsync. The fsync fails in both cases.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum CutTiming {
     /// Before the fsync has persisted anything.
     Before,
@@ -20,8 +18,7 @@ pub enum CutTiming {
 }
 
 /// The reason for a power cut.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case", tag = "trigger")]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Trigger {
     /// An explicit request to cut the power, reboot or unmount.
     Command,
@@ -50,8 +47,7 @@ pub struct PowerCut {
 }
 
 /// What reads return after a failed fsync. Either way, the data is gone after the next power cut.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum AfterEio {
     /// The new data, which stays in the page cache, as on ext4 and XFS.
     #[default]
@@ -61,8 +57,7 @@ pub enum AfterEio {
 }
 
 /// How long each fsync is delayed.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FsyncDelay {
     /// No delay.
     #[default]

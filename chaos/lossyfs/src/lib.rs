@@ -24,7 +24,6 @@
               memory, and overflow checks are on in every profile"
 )]
 
-pub mod cli;
 mod content;
 mod control;
 mod convert;
@@ -48,4 +47,4 @@ pub use mount::{Mount, MountError, Unavailable, available};
 pub use options::{FsyncOrdering, Options};
 pub use stale_mounts::detach_below;
 pub use stats::Stats;
-pub use survival::{ParseSurvivalError, Reboot, SECTOR, Survival};
+pub use survival::{Reboot, SECTOR, Survival};

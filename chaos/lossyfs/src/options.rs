@@ -1,10 +1,7 @@
 //! The settings that are fixed when the file system is mounted.
 
-use serde::{Deserialize, Serialize};
-
 /// What an fsync persists besides the file's own contents.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum FsyncOrdering {
     /// All earlier changes to any name, mode or owner, as the journals of ext4 and XFS do.
     #[default]

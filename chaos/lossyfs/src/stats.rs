@@ -1,9 +1,7 @@
 //! Counters that let a test confirm that its fault actually had an effect.
 
-use serde::{Deserialize, Serialize};
-
 /// Totals since the file system was mounted, along with its current usage.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Stats {
     /// Changes and fsyncs.
     pub ops: u64,

@@ -1,10 +1,9 @@
 //! Chooses which unsynced changes survive a power cut.
 
-use std::{fmt, iter, str::FromStr};
+use std::{fmt, iter};
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use serde::{Deserialize, Serialize};
 
 use crate::{
     convert::{to_u64, to_usize},
@@ -18,8 +17,7 @@ use crate::{
 pub const SECTOR: u64 = 512;
 
 /// Which unsynced changes survive a power cut.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Survival {
     /// No unsynced change survives.
     Drop,
@@ -60,24 +58,8 @@ impl fmt::Display for Survival {
     }
 }
 
-/// The text isn't the name of a [`Survival`] mode.
-#[derive(Debug, thiserror::Error)]
-#[error("unknown mode {0}; use drop, keep, prefix, torn, random or journaled")]
-pub struct ParseSurvivalError(String);
-
-impl FromStr for Survival {
-    type Err = ParseSurvivalError;
-
-    fn from_str(word: &str) -> Result<Self, Self::Err> {
-        Self::ALL
-            .into_iter()
-            .find(|survival| survival.to_string() == word)
-            .ok_or_else(|| ParseSurvivalError(word.to_owned()))
-    }
-}
-
 /// A report of what a power cut kept and lost.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Reboot {
     pub survival: Survival,
     pub seed: u64,

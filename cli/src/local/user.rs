@@ -1,12 +1,13 @@
 //! Drops from root to the node's user, so that the node can read the files that a command writes.
 //! Also keeps root from following symbolic links that another user has planted.
 
+use std::ffi::CString;
 use std::fs::{self, DirBuilder, Metadata};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use nix::unistd::getgrouplist;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use raft_store::disk::{self, FileError};
@@ -14,6 +15,7 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tezos::sanitize::shell_quote;
 
+use super::shell_command::account;
 use crate::Result;
 
 /// The package's data directory, which belongs to the service user.
@@ -203,13 +205,14 @@ fn switch_to(owner: &Metadata) -> io::Result<()> {
 /// Returns a user's groups, starting with the primary one. The list is empty if the user has no
 /// account, which is common in containers.
 fn groups(user: u32) -> Vec<Gid> {
-    let Ok(output) = Command::new("id").arg("-G").arg(user.to_string()).output() else {
-        return Vec::new();
+    let list = || {
+        let account = account(user.into())?;
+        getgrouplist(&CString::new(account.name).ok()?, account.gid).ok()
     };
 
-    String::from_utf8_lossy(&output.stdout)
-        .split_whitespace()
-        .filter_map(|id| id.parse().ok())
-        .map(Gid::from_raw)
+    list()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|group| Gid::from_raw(group.as_raw()))
         .collect()
 }

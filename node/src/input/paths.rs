@@ -3,10 +3,8 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use nix::unistd::User;
 use tezos::user_input::trim;
-
-/// The position of the home directory in a line of `/etc/passwd`, counting from 0.
-const PASSWD_HOME_FIELD: usize = 5;
 
 /// Trims a path and expands a leading `~` or `~user`. Rejects unexpanded variables such as `$HOME`.
 pub fn expand_path(input: &str) -> Result<PathBuf, String> {
@@ -33,11 +31,7 @@ fn home(user: &str) -> Option<PathBuf> {
         return env::home_dir();
     }
 
-    let users = std::fs::read_to_string("/etc/passwd").ok()?;
-    let entry = users
-        .lines()
-        .find(|line| line.split(':').next() == Some(user))?;
-    entry.split(':').nth(PASSWD_HOME_FIELD).map(PathBuf::from)
+    Some(User::from_name(user).ok()??.dir)
 }
 
 /// Like [`expand_path`], but for a command-line argument. It accepts an existing file with `$` in

@@ -13,7 +13,6 @@
 mod test_mount;
 
 mod append_log;
-mod command_line;
 mod faults;
 mod posix;
 mod power;
