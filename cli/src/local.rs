@@ -2,6 +2,7 @@
 //! run here.
 
 mod admin_client;
+pub(crate) mod dns;
 pub(crate) mod exit_log;
 pub(crate) mod http;
 pub(crate) mod machine;
@@ -12,6 +13,7 @@ pub(crate) mod old_signer;
 pub(crate) mod process;
 pub(crate) mod shell_command;
 pub(crate) mod signer_files;
+pub(crate) mod signer_url;
 pub(crate) mod stopping;
 pub(crate) mod systemd;
 pub(crate) mod user;

@@ -26,11 +26,11 @@ use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer};
 use tezos::user_input::trim;
 use tezos::{ChainId, Level};
-use tokio::net::lookup_host;
 
 pub use self::error::OctezError;
 use crate::exit::ExitError;
 use crate::http_client::{self, describe, root_cause};
+use crate::peers::resolver::Resolver;
 
 /// How far the head's timestamp can be from the local clock.
 ///
@@ -279,10 +279,8 @@ impl OctezNode {
     /// Explains how to make octez-node reachable at an address that the operator just typed.
     async fn explain_unreachable(&self) -> String {
         let address = Address::parse_user_input(&self.name(), 80).unwrap_or_default();
-        let resolved = lookup_host(address.to_string())
-            .await
-            .ok()
-            .and_then(|mut addresses| addresses.next());
+        let lookup = async { Resolver::shared(&address)?.resolve().await };
+        let resolved = lookup.await.unwrap_or_default().into_iter().next();
 
         let fix = match resolved {
             None => "There is no such host.".to_owned(),

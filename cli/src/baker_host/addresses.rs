@@ -12,13 +12,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use node::peers::resolver::Resolver;
 use rules::names::Address;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::haproxy_config::HaproxyConfig;
 use super::record::Node;
+use crate::local::dns::look_up;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,7 +29,7 @@ const ROUND_TRIP_STEP_MS: u128 = 20;
 pub(crate) async fn try_ports(node: &Node) -> Result<Duration, Vec<u16>> {
     // Resolve the name first, so that slow DNS isn't mistaken for a firewall or for network
     // latency.
-    let addresses = resolve(&node.signer).await;
+    let addresses = look_up(&node.signer).await;
 
     let started = Instant::now();
     let attempts = [node.signer.port(), node.ops_port].map(async |port| {
@@ -109,7 +109,7 @@ pub(crate) async fn configure(config: &HaproxyConfig, servers: &[Node]) -> Hapro
     let lookups = servers
         .iter()
         .filter(|server| server.signer.ip().is_none())
-        .map(async |server| (server, resolve(&server.signer).await));
+        .map(async |server| (server, look_up(&server.signer).await));
 
     let mut config = config.with_servers(servers);
     for (server, addresses) in join_all(lookups).await {
@@ -125,7 +125,7 @@ pub(crate) async fn configure(config: &HaproxyConfig, servers: &[Node]) -> Hapro
 async fn best_address(node: &Node, last_known: Option<&Address>) -> Address {
     let name = &node.signer;
     let last_ip = last_known.and_then(Address::ip);
-    let mut addresses = resolve(name).await;
+    let mut addresses = look_up(name).await;
     addresses.sort_by_key(|address| (Some(address.ip()) != last_ip, address.is_ipv6(), *address));
 
     // A resolver can be wrong, so a working address is replaced only by another one that works.
@@ -159,17 +159,10 @@ async fn is_in_dns(name: &Address, expected: &Address) -> bool {
 
     // The trailing dot turns off search domains, and keeps entries in `/etc/hosts` from matching.
     let absolute = format!("{}.:{}", name.host().trim_end_matches('.'), name.port());
-    resolve(&absolute)
+    look_up(&absolute)
         .await
         .iter()
         .any(|address| Some(address.ip()) == expected.ip())
-}
-
-pub(crate) async fn resolve(address: &str) -> Vec<SocketAddr> {
-    let Ok(resolver) = Resolver::shared(address) else {
-        return Vec::new();
-    };
-    resolver.resolve().await.unwrap_or_default()
 }
 
 async fn accepts(addresses: &[SocketAddr]) -> bool {

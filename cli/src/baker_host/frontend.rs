@@ -5,11 +5,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use rules::names::Address;
 use tezos::PublicKeyHash;
 
-use crate::local::network::{is_own, look_up_blocking, private_addresses};
-use crate::local::wallets::{Alias, SigningMethod};
+use crate::local::dns::look_up_blocking;
+use crate::local::network::{is_own, private_addresses};
+use crate::local::signer_url::SignerUrl;
+use crate::local::wallets::Alias;
 
 /// The default address, which is also octez-signer's.
 pub(crate) const DEFAULT_ADDRESS: SocketAddr =
@@ -17,8 +18,6 @@ pub(crate) const DEFAULT_ADDRESS: SocketAddr =
 
 /// What Podman and Docker call the host. These names resolve only inside a container.
 const HOST_NAMES: [&str; 2] = ["host.containers.internal", "host.docker.internal"];
-
-const LOOPBACK_URL_PARTS: [&str; 4] = ["//127.", "//[::1]:", "//localhost:", "//0.0.0.0:"];
 
 /// Where a connection's load balancer listens.
 pub(crate) struct Frontend {
@@ -59,14 +58,8 @@ impl Frontend {
     /// Returns whether a container with its own network can't reach the load balancer with this
     /// wallet entry.
     pub(crate) fn is_host_only(&self, alias: &Alias) -> bool {
-        if self.binds.iter().all(|bind| bind.ip().is_loopback()) {
-            return true;
-        }
-
-        let SigningMethod::Remote(url) = &alias.signing_method else {
-            return false;
-        };
-        LOOPBACK_URL_PARTS.iter().any(|part| url.contains(part))
+        self.binds.iter().all(|bind| bind.ip().is_loopback())
+            || alias.signer_url().is_some_and(SignerUrl::is_loopback)
     }
 
     /// Returns a URL that also works in a container with its own network.
@@ -84,35 +77,29 @@ impl Frontend {
     }
 
     pub(crate) fn key_requested_by(&self, alias: &Alias) -> Option<PublicKeyHash> {
-        let SigningMethod::Remote(locator) = &alias.signing_method else {
-            return None;
-        };
-        let (base, key) = locator.rsplit_once('/')?;
-        if !self.is_at(base) {
-            return None;
-        }
-        key.parse().ok()
+        alias.signer_url().filter(|url| self.is_at(url))?.key
     }
 
-    /// Returns whether a URL without a trailing slash leads to this load balancer. If it has the
-    /// right port and an unfamiliar host name, this waits for a lookup, which has a deadline.
-    pub(crate) fn is_at(&self, url: &str) -> bool {
-        url == self.url || self.listens_at(url)
+    /// Like [`Self::is_at`], for the URI of any kind of signer.
+    pub(crate) fn is_at_uri(&self, uri: &str) -> bool {
+        uri.parse().is_ok_and(|url| self.is_at(&url))
     }
 
-    fn listens_at(&self, url: &str) -> bool {
-        let Some(address) = url
-            .strip_prefix("http://")
-            .and_then(|rest| rest.parse::<Address>().ok())
-        else {
-            return false;
-        };
+    /// Returns whether a URL leads to this load balancer. If it has the right port and an unfamiliar
+    /// host name, this waits for a lookup.
+    pub(crate) fn is_at(&self, url: &SignerUrl) -> bool {
+        if url.canonical_base() == self.url {
+            return true;
+        }
 
-        if !self.binds.iter().any(|bind| bind.port() == address.port()) {
+        let port = url.base.port_or_known_default();
+        if !url.is_plain() || !self.binds.iter().any(|bind| Some(bind.port()) == port) {
             return false;
         }
-        HOST_NAMES.contains(&address.host())
-            || look_up_blocking(&address)
+        url.base
+            .domain()
+            .is_some_and(|name| HOST_NAMES.contains(&name))
+            || look_up_blocking(&url.base)
                 .into_iter()
                 .any(|target| self.accepts(target))
     }

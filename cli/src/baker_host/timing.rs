@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::addresses::resolve;
 use super::record::Node;
 use super::server_order::PROBE_INTERVAL;
+use crate::local::dns::look_up;
 
 const REQUEST: &[u8] =
     b"GET /authorized_keys HTTP/1.1\r\nHost: quorate\r\nConnection: close\r\n\r\n";
@@ -37,7 +37,7 @@ impl Prober {
             .filter(|server| !self.addresses.contains_key(&server.signer));
         let lookups = join_all(unresolved.map(|server| async {
             // A DNS outage must not hold up the probes of the other nodes.
-            let addresses = timeout(PROBE_INTERVAL, resolve(&server.signer)).await;
+            let addresses = timeout(PROBE_INTERVAL, look_up(&server.signer)).await;
             // IPv4 sorts first, which matches HAProxy's `resolve-prefer`.
             let address = addresses.unwrap_or_default().into_iter().min();
             (server.signer.clone(), (Instant::now(), address))

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
 use node::http_client::{self, root_cause};
-use node::peers::resolver::Resolver;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method, Url};
+
+use super::dns::look_up_host;
 
 /// In a request, this header asks our HAProxy for a specific node. In a response, it names the node
 /// that served the request.
@@ -70,11 +71,7 @@ async fn client_for(url: &str) -> Result<Client, String> {
     // Resolve the name first, because reqwest would count the lookup toward the connect timeout. It
     // replaces port 0 with the URL's port.
     if let Some(name) = Url::parse(url).ok().as_ref().and_then(Url::domain) {
-        let resolver = Resolver::shared(&format!("{name}:0")).map_err(|error| error.to_string())?;
-        let addresses = resolver
-            .resolve()
-            .await
-            .map_err(|error| error.to_string())?;
+        let addresses = look_up_host(name).await?;
         builder = builder.resolve_to_addrs(name, &addresses);
     }
 

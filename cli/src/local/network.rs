@@ -2,39 +2,12 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::thread;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
-use node::peers::resolver::Resolver;
-use reqwest::Url;
 
 /// `IFA_F_TEMPORARY`, among the flags in `/proc/net/if_inet6`.
 const TEMPORARY_FLAG: u32 = 0x01;
-
-/// Resolves `HOST:PORT` within the [`Resolver`]'s deadline. A failure yields no addresses.
-pub(crate) async fn look_up(address: &str) -> Vec<SocketAddr> {
-    let Ok(resolver) = Resolver::shared(address) else {
-        return Vec::new();
-    };
-    resolver.resolve().await.unwrap_or_default()
-}
-
-/// [Looks up](look_up) the host of a URL.
-pub(crate) async fn look_up_url(url: &Url) -> Vec<SocketAddr> {
-    let Some(host) = url.host_str() else {
-        return Vec::new();
-    };
-    let port = url.port_or_known_default().unwrap_or_default();
-    look_up(&format!("{host}:{port}")).await
-}
-
-/// Like [`look_up`], but blocks. Once a name has been resolved, it returns at once.
-pub(crate) fn look_up_blocking(address: &str) -> Vec<SocketAddr> {
-    // The caller is usually inside a runtime, and a thread can't enter a second one.
-    let lookup = || Some(super::runtime().ok()?.block_on(look_up(address)));
-    thread::scope(|scope| scope.spawn(lookup).join().ok()?).unwrap_or_default()
-}
 
 /// Returns whether an address is known to belong to this machine.
 pub(crate) fn is_own(address: IpAddr) -> bool {

@@ -14,6 +14,7 @@ use tezos::{Level, PublicKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
 use super::octez::{Program, Settings, Survey, client_settings, is_owned_by_root_or, owner};
+use super::signer_url::SignerUrl;
 use crate::migrate::octez_baker;
 
 /// The alias of the key with which a baker authenticates its requests.
@@ -49,8 +50,13 @@ pub(crate) enum SigningMethod {
     WatchOnly,
     /// It has the secret key.
     LocalSecret,
-    /// It uses the remote signer or device at this URI.
-    Remote(String),
+    /// It uses a remote signer or a device.
+    Remote {
+        /// As it is in the wallet.
+        uri: String,
+        /// `None` unless the signer speaks HTTP.
+        url: Option<SignerUrl>,
+    },
 }
 
 impl SigningMethod {
@@ -58,8 +64,20 @@ impl SigningMethod {
         if uri.starts_with("unencrypted:") || uri.starts_with("encrypted:") {
             return Self::LocalSecret;
         }
-        // Normalize the host, so that both spellings of a local signer's URI compare equal.
-        Self::Remote(uri.replace("//localhost:", "//127.0.0.1:"))
+        Self::Remote {
+            uri: uri.to_owned(),
+            url: uri.parse().ok(),
+        }
+    }
+}
+
+impl Alias {
+    /// Returns the URL of its signer, if that is an HTTP one.
+    pub(crate) const fn signer_url(&self) -> Option<&SignerUrl> {
+        match &self.signing_method {
+            SigningMethod::Remote { url, .. } => url.as_ref(),
+            SigningMethod::WatchOnly | SigningMethod::LocalSecret => None,
+        }
     }
 }
 

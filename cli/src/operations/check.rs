@@ -35,6 +35,7 @@ use self::host::Host;
 use self::report::Report;
 use crate::Result;
 use crate::baker_host::inventory::HostInventory;
+use crate::local::dns;
 use crate::local::machine::Machine;
 use crate::local::runtime;
 
@@ -43,6 +44,7 @@ use crate::local::runtime;
 /// Returns one report for each load balancer, and at least one. The first also covers the local
 /// node.
 pub(crate) fn run(file: &Path, url: Option<&str>) -> Result<Vec<Report>> {
+    dns::resolve_each_name_once();
     let machine = Machine {
         config_file: file.to_owned(),
     };

@@ -40,7 +40,8 @@ use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes::{self, NoRoster, RosterError};
-use crate::baker_host::{addresses, services};
+use crate::baker_host::services;
+use crate::local::dns::{self, look_up};
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
 use crate::local::shell_command::ShellCommand;
@@ -78,6 +79,7 @@ impl Wallets<'_> {
 
 impl Connect {
     pub(crate) async fn run(&self, machine: &Machine) -> Result<()> {
+        dns::resolve_each_name_once();
         let inventory = collect_inventory(machine);
         self.check_is_baker_host(machine, &inventory)?;
         self.explain_redirect(&inventory)?;
@@ -425,7 +427,7 @@ fn leaves_baker_behind(
         let is_stale = client.has_stale_baker();
         client.aliases.iter().any(|alias| {
             connection.record.keys.contains(&alias.key)
-                && matches!(alias.signing_method, SigningMethod::Remote(_))
+                && matches!(alias.signing_method, SigningMethod::Remote { .. })
                 && (is_stale || !frontend.serves(alias))
         })
     };
@@ -468,7 +470,7 @@ async fn roster_from(node: &Address) -> Result<Roster> {
     match nodes::roster(node).await {
         Ok(roster) => Ok(roster),
         Err(RosterError::Unusable(reason)) => Err(ExitError::failed(format!("{node} {reason}."))),
-        Err(RosterError::Unreachable) if addresses::resolve(node).await.is_empty() => {
+        Err(RosterError::Unreachable) if look_up(node).await.is_empty() => {
             Err(ExitError::failed(format!(
                 "cannot resolve the name {}. Check its spelling, or use the node's IP address.",
                 node.bare_host()

@@ -89,6 +89,25 @@ fn start_name_server(host: &BakerHost, name_server: &str, address: &str) {
 
 #[tokio::test]
 #[ignore = "needs root, systemd-nspawn and dnsmasq"]
+async fn check_looks_up_a_signers_name_only_once() {
+    test_kit::need("dnsmasq");
+    let host = connected_host(&[]).await;
+    let (_, payouts) = key(Curve::Ed25519);
+    host.paste(&format!(
+        r#"sed -i 's|^\[|[{{"name":"payouts","value":"{payouts}"}},|' $WALLET/public_key_hashs &&
+        sed -i 's|^\[|[{{"name":"payouts","value":"http://payouts.test:6732/{payouts}"}},|' $WALLET/secret_keys &&
+        dnsmasq --conf-file=/dev/null --no-resolv --no-hosts --bind-interfaces --user=root \
+          --listen-address=127.0.0.63 --local=/test/ --log-queries --log-facility=/run/dns.log &&
+        rm -f /etc/resolv.conf && echo nameserver 127.0.0.63 >/etc/resolv.conf"#
+    ));
+
+    host.try_paste("quorate check").ok();
+    let lookups = host.paste(r"grep -c 'query\[A\] payouts.test from' /run/dns.log");
+    assert_eq!(lookups.trim(), "1");
+}
+
+#[tokio::test]
+#[ignore = "needs root, systemd-nspawn and dnsmasq"]
 async fn the_follower_resolves_host_names_and_haproxy_does_without_it() {
     test_kit::need("dnsmasq");
     let host = connected_host(&[

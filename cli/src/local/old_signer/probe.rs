@@ -13,11 +13,12 @@ use reqwest::redirect::Policy;
 use reqwest::{StatusCode, Url};
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::local::network;
 use crate::local::octez::Program;
+use crate::local::signer_url::SignerUrl;
+use crate::local::{dns, network};
 
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -43,27 +44,25 @@ impl FromStr for OldSigner {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        const EXPECTED: &str = "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH";
+
         // Accept a URI copied from the baker's wallet, which ends with the key.
         let text = text.trim_end_matches('/');
-        let base = match text.rsplit_once(['/', '=']) {
-            Some((base, key)) if key.parse::<PublicKeyHash>().is_ok() => base,
-            Some(_) | None => text,
-        };
-        let base = base.split_once("?pkh").map_or(base, |(base, _key)| base);
-        let base = base.trim_end_matches("/keys");
-
-        if let Some(path) = base.strip_prefix("unix:") {
+        let text = text.split_once("?pkh").map_or(text, |(base, _key)| base);
+        if let Some(path) = text.strip_prefix("unix:") {
             return input::expand_path(path).map(Self::Unix);
         }
-        let url = match base.split_once("://").unwrap_or(("tcp", base)) {
-            ("http" | "https", _) => base.parse().ok(),
-            // What remains of `remote://KEY` names no host.
-            ("tcp", "remote:/") => None,
-            ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
-            _ => None,
-        };
-        url.map(Self::Port)
-            .ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
+
+        let url: SignerUrl = match text.split_once("://").unwrap_or(("tcp", text)) {
+            ("tcp", address) if address.contains(':') => format!("http://{address}").parse(),
+            _ => text.parse(),
+        }
+        .map_err(|_not_http| EXPECTED)?;
+
+        // The URL at which a signer serves a public key ends with `/keys/KEY`.
+        let mut base = url.base.clone();
+        base.set_path(url.base.path().trim_end_matches("/keys"));
+        Ok(Self::Port(base))
     }
 }
 
@@ -102,7 +101,7 @@ impl OldSigner {
             return false;
         }
 
-        network::look_up_url(other)
+        dns::look_up_url(other)
             .await
             .iter()
             .any(|address| address.ip().is_loopback() || network::is_own(address.ip()))
@@ -122,7 +121,7 @@ impl OldSigner {
     pub(crate) async fn is_down(&self) -> bool {
         match self {
             Self::Port(url) => {
-                for address in network::look_up_url(url).await {
+                for address in dns::look_up_url(url).await {
                     if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                         return false;
                     }
@@ -177,13 +176,13 @@ impl OldSigner {
     /// Returns `false` only if the address is known to be closed. An unreachable host is an error,
     /// because a signer that we can't reach may still be serving its baker.
     async fn is_listening(&self) -> Result<bool, String> {
-        let unreachable = |error| format!("cannot be reached ({error})");
         let (connected, is_local) = match self {
-            Self::Port(_) => {
-                let addresses: Vec<_> = lookup_host(self.to_string())
-                    .await
-                    .map_err(unreachable)?
-                    .collect();
+            Self::Port(url) => {
+                let addresses = dns::look_up_url(url).await;
+                if addresses.is_empty() {
+                    return Err("cannot be reached (its name does not resolve)".to_owned());
+                }
+
                 // Any error on loopback counts as a closed port, because without IPv6, connecting
                 // to `[::1]` can fail in several ways.
                 let is_local = addresses.iter().all(|address| address.ip().is_loopback());
@@ -196,7 +195,7 @@ impl OldSigner {
         match connected {
             Ok(()) => Ok(true),
             Err(error) if is_local || closed.contains(&error.kind()) => Ok(false),
-            Err(error) => Err(unreachable(error)),
+            Err(error) => Err(format!("cannot be reached ({error})")),
         }
     }
 
@@ -210,8 +209,8 @@ impl OldSigner {
         };
 
         // Try both protocols at once, because a signer may never reply to the wrong one.
-        let socket =
-            async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
+        let addresses = dns::look_up_url(url).await;
+        let socket = async { ask_socket(TcpStream::connect(&*addresses).await.ok()?, key).await };
         tokio::select! {
             Some((status, body)) = ask_http(url, key) => match status.as_u16() {
                 200 => Some(body.contains("public_key")),
@@ -238,6 +237,7 @@ async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, Stri
     // Accept any certificate, because the response is used only to refuse an enrollment.
     let http = http_client::https_builder()
         .danger_accept_invalid_certs(true)
+        .resolve_to_addrs(url.host_str()?, &dns::look_up_url(url).await)
         .redirect(Policy::none())
         .timeout(PROBE_TIMEOUT)
         .build()

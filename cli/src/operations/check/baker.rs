@@ -9,7 +9,6 @@ use futures_util::future::{join, join_all};
 use node::exit::{Exit, ExitError};
 use node::facts::HostReport;
 use node::facts::RosterKey;
-use reqwest::Url;
 use status::Severity;
 use tezos::PublicKeyHash;
 
@@ -35,6 +34,7 @@ use crate::baker_host::needed_keys::{find_needed_keys, find_needed_keys_at};
 use crate::baker_host::nodes;
 use crate::local::machine::Machine;
 use crate::local::old_signer::DetectedSigner;
+use crate::local::signer_url::SignerUrl;
 use crate::local::wallets::real_path;
 use crate::ui::Progress;
 
@@ -46,15 +46,14 @@ pub(crate) async fn check_url(
     inventory: &HostInventory,
     typed: Option<&str>,
 ) -> Result<()> {
-    let (url, requested_key) = match typed {
-        Some(typed) => parse_signer_url(typed)?,
-        None => (format!("http://{DEFAULT_ADDRESS}"), None),
-    };
+    let default = DEFAULT_ADDRESS.to_string();
+    let signer = parse_signer_url(typed.unwrap_or(&default))?;
+    let (url, requested_key) = (signer.canonical_base(), signer.key);
     let _progress = Progress::start("Checking the signer and this host's wallets");
     let connection = inventory
         .connections
         .iter()
-        .find(|connection| connection.frontend().url == url);
+        .find(|connection| connection.frontend().is_at(&signer));
 
     report.signer_url = Some(load_balancer::origin(&url));
     if let Some(connection) = connection {
@@ -135,28 +134,11 @@ pub(crate) async fn check_url(
     Ok(())
 }
 
-/// Splits off the key with which a URL ends if it was copied from a wallet.
-fn parse_signer_url(typed: &str) -> Result<(String, Option<PublicKeyHash>)> {
+fn parse_signer_url(typed: &str) -> Result<SignerUrl> {
     let scheme = if typed.contains("://") { "" } else { "http://" };
-    let mut url = format!("{scheme}{typed}")
-        .trim_end_matches('/')
-        .replace("//localhost:", "//127.0.0.1:");
-
-    let mut key = None;
-    if let Some((base, last_segment)) = url.rsplit_once('/')
-        && let Ok(hash) = last_segment.parse()
-    {
-        key = Some(hash);
-        url = base.to_owned();
-    }
-
-    if !Url::parse(&url).is_ok_and(|url| url.scheme().starts_with("http")) {
-        return Err(ExitError::new(
-            Exit::Config,
-            "invalid signer URL; expected one such as http://127.0.0.1:6732",
-        ));
-    }
-    Ok((url, key))
+    format!("{scheme}{}", typed.trim_end_matches('/'))
+        .parse()
+        .map_err(|error| ExitError::new(Exit::Config, error))
 }
 
 /// Checks a [connection](Connection), from its load balancer to its bakers. `named_wallet` is the

@@ -8,8 +8,9 @@ use super::finding::{Finding, LocalCode};
 use super::report::Report;
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
+use crate::local::dns::look_up_url;
 use crate::local::http::get;
-use crate::local::network::{is_own, look_up_url};
+use crate::local::network::is_own;
 use crate::local::octez::{Program, Settings};
 use crate::local::old_signer::OldSigner;
 use crate::local::wallets::SigningMethod;
@@ -70,7 +71,7 @@ async fn remote_signer_elsewhere(
 
     let addresses = look_up_url(&url).await;
     let is_local = addresses.iter().any(|address| is_own(address.ip()));
-    if is_local || frontend.is_at(signer.url.trim_end_matches('/')) {
+    if is_local || frontend.is_at_uri(&signer.url) {
         return None;
     }
 
@@ -93,7 +94,7 @@ async fn names_unknown_keys(
     let mut names = client.probe_unknown_keys(baker).await;
     // The load balancer may have taken over the old signer's port, but not all of its keys.
     for (key, url) in client.keys_in_default_signer(baker) {
-        if frontend.is_at(url.trim_end_matches('/'))
+        if frontend.is_at_uri(url)
             && let Ok(response) = get(&format!("{}/keys/{key}", frontend.url), None).await
             && response.status == 404
         {
@@ -110,7 +111,7 @@ async fn names_unknown_keys(
         join_with_and(names.iter().map(|name| format!("{name:?}")))
     );
     let remedy = match baker.default_signer_url() {
-        Some(url) if !frontend.is_at(url.trim_end_matches('/')) => {
+        Some(url) if !frontend.is_at_uri(url) => {
             "start its default remote signer, and run `quorate check` again. Leave that signer off \
              if it also holds a key that is in Quorate, or you can be slashed"
         }

@@ -147,8 +147,8 @@ fn uses_signer(baker: &Program, signer: &SignerAddress) -> bool {
         .clone()
         .and_then(|dir| Wallet::new(dir).aliases());
     for alias in aliases.unwrap_or_default() {
-        if let SigningMethod::Remote(url) = alias.signing_method {
-            urls.push(url);
+        if let SigningMethod::Remote { uri, .. } = alias.signing_method {
+            urls.push(uri);
         }
     }
 

@@ -219,10 +219,8 @@ pub(super) fn origin(url: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Inspects the text, because [`Url`] doesn't distinguish port 80 from no port.
 fn lacks_port(url: &str) -> bool {
-    url.strip_prefix("http://")
-        .is_some_and(|rest| !rest.contains(':') || rest.ends_with(']'))
+    Url::parse(url).is_ok_and(|url| url.scheme() == "http" && url.port().is_none())
 }
 
 fn excerpt(body: &str) -> String {

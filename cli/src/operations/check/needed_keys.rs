@@ -176,7 +176,7 @@ mod tests {
             client.aliases.push(Alias {
                 name: name.to_owned(),
                 key: hash.parse().unwrap(),
-                signing_method: SigningMethod::Remote(String::new()),
+                signing_method: SigningMethod::LocalSecret,
             });
             let key = json!({
                 "key": hash,

@@ -13,7 +13,8 @@ use status::phrasing::join_with_and;
 
 use super::finding::{Finding, LocalCode};
 use crate::baker_host::addresses::try_ports;
-use crate::local::network::{address_towards, look_up};
+use crate::local::dns::look_up;
+use crate::local::network::address_towards;
 
 #[derive(Default)]
 pub(crate) struct Reachability<'a> {

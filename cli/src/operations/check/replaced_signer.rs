@@ -135,7 +135,7 @@ async fn is_outside_quorate(inventory: &HostInventory, key: PublicKeyHash, uri: 
         let frontend = connection.frontend();
         let response = get(&format!("{}/keys/{key}", frontend.url), None).await;
         let lacks_key = response.is_ok_and(|response| response.status == 404);
-        if !lacks_key || frontend.is_at(uri.trim_end_matches('/')) {
+        if !lacks_key || frontend.is_at_uri(uri) {
             return false;
         }
     }
@@ -199,7 +199,7 @@ fn keys_in_other_signers<'a>(
     let mut keys = BTreeMap::new();
 
     for alias in &client.aliases {
-        if let SigningMethod::Remote(uri) = &alias.signing_method
+        if let SigningMethod::Remote { uri, .. } = &alias.signing_method
             && !connections().any(|connection| connection.frontend().serves(alias))
         {
             // The scheme `remote:` stands for the default remote signer.

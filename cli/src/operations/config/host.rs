@@ -10,8 +10,9 @@ use status::manual;
 use status::phrasing::join_with_and;
 
 use crate::Result;
+use crate::local::dns::look_up_url;
 use crate::local::network::{
-    is_own, is_private, is_temporary, lasting_address_towards, look_up_url, private_addresses,
+    is_own, is_private, is_temporary, lasting_address_towards, private_addresses,
 };
 use crate::ui::prompt;
 

@@ -10,7 +10,6 @@
 //! authentication is off, nothing at all, in which case all wallets look alike to the cluster.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
@@ -27,6 +26,7 @@ use crate::baker_host::nodes;
 use crate::baker_host::record::ConnectionRecord;
 use crate::local::http::get;
 use crate::local::shell_command::ShellCommand;
+use crate::local::signer_url::SignerUrl;
 use crate::local::stopping::stop_command;
 use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, SigningMethod};
 use crate::ui::Progress;
@@ -223,14 +223,15 @@ async fn bakes_elsewhere(
 /// Returns whether a remote signer that the wallet names for `key` responds, or can't be tested.
 async fn may_reach_signer(client: &WalletClient<'_>, key: PublicKeyHash) -> bool {
     for alias in client.aliases.iter().filter(|alias| alias.key == key) {
-        let SigningMethod::Remote(url) = &alias.signing_method else {
+        let SigningMethod::Remote { url, .. } = &alias.signing_method else {
             continue;
         };
 
         // We can only test an IP address, because a name may mean something else in a container.
         let address = url
-            .strip_prefix("http://")
-            .and_then(|rest| rest.split('/').next()?.parse::<SocketAddr>().ok());
+            .as_ref()
+            .filter(|url| url.is_plain())
+            .and_then(SignerUrl::socket_address);
         let Some(address) = address else { return true };
         if get(&format!("http://{address}/authorized_keys"), None)
             .await

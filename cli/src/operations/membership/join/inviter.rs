@@ -14,7 +14,8 @@ use rules::names::{Address, PEERS_PORT};
 use tokio::time::timeout;
 
 use crate::Result;
-use crate::local::network::{lasting_address_towards, look_up};
+use crate::local::dns::look_up;
+use crate::local::network::lasting_address_towards;
 use crate::ui::Progress;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
