@@ -182,7 +182,7 @@ impl Metrics {
             } else {
                 &self.failures
             };
-            reasons.get_or_create(&[("reason", reason)]).inc();
+            reasons.get_or_create(&[("reason", reason.name())]).inc();
         }
     }
 

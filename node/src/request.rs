@@ -14,7 +14,7 @@ use std::fmt;
 use rules::policy::{FencingRequest, PossessionRequest};
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
-use tezos::{Digest, PublicKeyHash, Signature};
+use tezos::{Digest, Kind, PublicKeyHash, Signature};
 
 /// Anything that a key can be asked to sign.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,13 +79,21 @@ impl SignerRequest {
         match self {
             Self::Prove(_) => "possession",
             Self::Stop(_) => "stop_order",
-            Self::Sign(sign) => match sign.bytes.first() {
-                Some(0x11) => "block",
-                Some(0x12) => "preattestation",
-                Some(0x13) => "attestation",
-                Some(0x03) => "operation",
-                Some(_) | None => "unread",
+            Self::Sign(sign) => match self.consensus_kind() {
+                Some(kind) => kind.name(),
+                None if sign.bytes.first() == Some(&0x03) => "operation",
+                None => "unread",
             },
+        }
+    }
+
+    /// Returns the consensus message that the magic byte indicates, even if the rest is malformed.
+    pub(crate) fn consensus_kind(&self) -> Option<Kind> {
+        match self.bytes().first()? {
+            0x11 => Some(Kind::Block),
+            0x12 => Some(Kind::Preattestation),
+            0x13 => Some(Kind::Attestation),
+            _ => None,
         }
     }
 

@@ -589,6 +589,10 @@ impl SignPath {
 
     /// Records `reply` as this node's final answer in the metrics and, if it is a refusal, in the
     /// audit log. The log line is left to [`Self::run`], which keeps it off the critical path.
+    ///
+    /// Exactly one node calls this for a reply: the leader for what it decided, and the client's
+    /// node for a request that it didn't admit or that ran out of retries. A follower that relays a
+    /// decision only counts it, under its own route.
     fn finish(&self, context: &mut RequestContext<'_>, reply: Reply) -> Reply {
         statistics::count(context, &reply, context.origin.route(), &self.metrics);
         context.audit_refusal(&reply, self.replica.auditor());
@@ -620,7 +624,7 @@ impl SignPath {
             return statistics::record_signature(context, client, &self.metrics);
         }
         // These refusals are routine with redundant bakers, and shouldn't show up as problems.
-        if reply.reason() == Some(Reason::OtherBaker.name()) {
+        if reply.reason() == Some(Reason::OtherBaker) {
             return;
         }
 

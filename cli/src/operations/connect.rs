@@ -14,6 +14,7 @@ mod script;
 mod second_baker;
 pub(crate) mod show;
 mod target;
+mod wallets;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use tezos::PublicKeyHash;
 
 use self::plan::Plan;
 use self::target::Target;
+use self::wallets::Wallets;
 use super::check::finding::{Finding, LocalCode};
 use super::check::load_balancer::{self, ManagedBy};
 use super::check::ports::{Reachability, firewall_rule};
@@ -38,14 +40,13 @@ use crate::baker_host::client::WalletClient;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::frontend::DEFAULT_ADDRESS;
 use crate::baker_host::inventory::HostInventory;
-use crate::baker_host::needed_keys::find_needed_keys;
 use crate::baker_host::nodes::{self, NoRoster, RosterError};
 use crate::baker_host::services;
 use crate::local::dns::{self, look_up};
 use crate::local::machine::Machine;
 use crate::local::old_signer::{self, LocalNode};
 use crate::local::shell_command::ShellCommand;
-use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, SigningMethod, real_path};
+use crate::local::wallets::real_path;
 use crate::ui::{Progress, Prompt, Style, Text, output, screen};
 
 /// What to connect. Anything that is left out is discovered on this host.
@@ -55,26 +56,6 @@ pub(crate) struct Connect {
     pub(crate) base_dir: Option<PathBuf>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) prompt: Prompt,
-}
-
-/// The wallets that are candidates for the cluster's keys.
-struct Wallets<'a> {
-    clients: Vec<WalletClient<'a>>,
-    /// Whether nothing shows that a baker uses any of them.
-    is_guess: bool,
-    /// Whether this host has, or may have, bakers that we won't connect.
-    has_other_bakers: bool,
-}
-
-impl Wallets<'_> {
-    /// Returns the keys for which no baker here will need an old signer. A baker that we don't
-    /// connect could need it for any of them.
-    const fn migrated_keys<'k>(&self, cluster_keys: &'k [PublicKeyHash]) -> &'k [PublicKeyHash] {
-        if self.has_other_bakers || self.is_guess {
-            return &[];
-        }
-        cluster_keys
-    }
 }
 
 impl Connect {
@@ -200,7 +181,8 @@ impl Connect {
         let mut connection =
             balancer::select(machine, inventory, roster, self.listen, self.prompt).await?;
 
-        let wallets = self.find_wallets(inventory, &connection, roster).await?;
+        let named_wallet = self.named_wallet(inventory)?;
+        let wallets = Wallets::find(inventory, named_wallet, &connection, roster).await;
         second_baker::check(&wallets.clients, roster, &connection.record, &self.key).await?;
 
         // Even if we can't tell which wallet to change, the operator gets a load balancer, so this
@@ -256,57 +238,6 @@ impl Connect {
         }
 
         self.finish(machine, &connection, roster, report).await
-    }
-
-    async fn find_wallets<'a>(
-        &self,
-        inventory: &'a HostInventory,
-        connection: &Connection,
-        roster: &Roster,
-    ) -> Result<Wallets<'a>> {
-        let _progress = Progress::start("Looking up your baker's keys on the chain");
-        let mut clients = match self.named_wallet(inventory)? {
-            Some(client) => vec![client],
-            None => inventory.clients_for(connection),
-        };
-        let has_other_networks = remove_other_networks(&mut clients, roster).await;
-        find_needed_keys(&mut clients, connection, roster).await;
-
-        let has_known_wallet = clients
-            .iter()
-            .any(|client| client.has_baker() || client.is_recorded_in(connection));
-        let has_other_bakers = has_other_networks
-            || self.may_miss_baker(inventory, &clients)
-            || leaves_baker_behind(inventory, connection, &clients);
-        Ok(Wallets {
-            clients,
-            is_guess: self.base_dir.is_none() && !has_known_wallet,
-            has_other_bakers,
-        })
-    }
-
-    /// Returns whether a baker could be using a wallet that we haven't seen.
-    fn may_miss_baker(&self, inventory: &HostInventory, selected: &[WalletClient<'_>]) -> bool {
-        if !inventory.gaps.is_empty() {
-            return true;
-        }
-
-        // A wallet that the operator names, and that no known baker uses, must be the hidden one's.
-        let is_named = self.base_dir.is_some();
-        let names_hidden_baker = is_named && !selected.iter().any(WalletClient::has_baker);
-        if inventory.unidentified_baker_count() > usize::from(names_hidden_baker) {
-            return true;
-        }
-
-        // A baker that runs with an empty wallet must be getting its keys from somewhere else.
-        let is_implausible = |client: &WalletClient<'_>| {
-            client.running_bakers().next().is_some()
-                && client
-                    .aliases
-                    .iter()
-                    .all(|alias| alias.name == AUTHORIZED_KEY_ALIAS)
-        };
-        !is_named && selected.iter().any(is_implausible)
     }
 
     /// Checks the result, and says what to do next.
@@ -402,42 +333,6 @@ pub(crate) fn collect_inventory(machine: &Machine) -> HostInventory {
     HostInventory::collect(Connection::all(machine).into_iter().flatten().collect())
 }
 
-/// Returns whether a baker outside the `selected` wallets may depend on another signer for one of
-/// the cluster's keys.
-fn leaves_baker_behind(
-    inventory: &HostInventory,
-    connection: &Connection,
-    selected: &[WalletClient<'_>],
-) -> bool {
-    let is_selected = |dir: &Path| {
-        selected
-            .iter()
-            .any(|client| real_path(&client.wallet.dir) == real_path(dir))
-    };
-    if inventory
-        .uninspected_bakers()
-        .iter()
-        .any(|baker| !baker.wallet.as_deref().is_some_and(is_selected))
-    {
-        return true;
-    }
-
-    let frontend = connection.frontend();
-    let may_use_other_signer = |client: &WalletClient<'_>| {
-        let is_stale = client.has_stale_baker();
-        client.aliases.iter().any(|alias| {
-            connection.record.keys.contains(&alias.key)
-                && matches!(alias.signing_method, SigningMethod::Remote { .. })
-                && (is_stale || !frontend.serves(alias))
-        })
-    };
-    inventory
-        .clients()
-        .iter()
-        .filter(|client| client.is_in_use() && !is_selected(&client.wallet.dir))
-        .any(may_use_other_signer)
-}
-
 async fn no_roster_error(
     machine: &Machine,
     connection: &Connection,
@@ -516,24 +411,6 @@ async fn has_ready_node(url: &str, roster: &Roster) -> bool {
         .iter()
         .map(|node| load_balancer::probe_node(url, &node.name));
     join_all(probes).await.iter().any(Result::is_ok)
-}
-
-/// Removes the wallets whose octez-node is on another chain, and returns whether there were any.
-async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Roster) -> bool {
-    let on_other_chain =
-        join_all(clients.iter().map(|client| client.has_other_chain(roster))).await;
-    for (client, has_other_chain) in std::mem::take(clients).into_iter().zip(&on_other_chain) {
-        if *has_other_chain {
-            output::paragraph(&format!(
-                "Skipping the wallet {}: its octez-node is on another network. Use a separate \
-                 key for that baker.",
-                client.wallet.dir.display()
-            ));
-        } else {
-            clients.push(client);
-        }
-    }
-    on_other_chain.contains(&true)
 }
 
 /// Adds the bakers' wallets to the record.

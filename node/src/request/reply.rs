@@ -19,6 +19,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use status::Reason;
 use tezos::Signature;
 
 pub(crate) use self::description::ErrorDescription;
@@ -81,10 +82,9 @@ impl Reply {
         }
     }
 
-    /// Returns the reason for a refusal or failure as a label for logs and metrics.
-    pub fn reason(&self) -> Option<&'static str> {
-        let error = self.describe_error(RefusalContext::default())?;
-        Some(error.reason.name())
+    /// Returns the reason for a refusal or failure.
+    pub fn reason(&self) -> Option<Reason> {
+        Some(self.describe_error(RefusalContext::default())?.reason)
     }
 
     /// Describes a refusal or failure, or returns `None` if the request succeeded.

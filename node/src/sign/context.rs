@@ -159,7 +159,7 @@ impl<'request> RequestContext<'request> {
                 entry: self.entry,
                 key,
                 bytes: self.request.bytes(),
-                reason,
+                reason: reason.name(),
                 asked: self.consensus.map(|(chain, kind, level_round)| {
                     AuditedWatermark::new((key, chain, kind), level_round, self.digest)
                 }),

@@ -4,6 +4,7 @@
 //! logged with the same fields in the same order (R46).
 
 use rules::NodeId;
+use status::Reason;
 
 use super::context::RequestContext;
 use crate::request::reply::Reply;
@@ -47,7 +48,7 @@ fn log_decision(context: &RequestContext<'_>, reply: &Reply, node: NodeId) {
         // Eight digits are enough to tell two messages apart.
         digest = context.digest.map(|digest| format!("{:.8}", digest.to_string())),
         outcome = reply.outcome(),
-        reason = reply.reason(),
+        reason = reply.reason().map(Reason::name),
         node = node.0,
         forwarded_by = context.origin.node().map(|id| id.0),
         client = context.origin.client().map(|client| client.to_string()),
@@ -78,7 +79,7 @@ fn log_relayed_refusal(context: &RequestContext<'_>, reply: &Reply) {
         chain,
         block_level = level_round.map(|position| position.level.get()),
         round = level_round.map(|position| position.round.get()),
-        reason = reply.reason(),
+        reason = reply.reason().map(Reason::name),
         %client,
         "the leader refused a request"
     );

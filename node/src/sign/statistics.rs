@@ -25,7 +25,7 @@ pub(super) fn count(
 
     // Count each conflict once, on the node that decided it. The route is `Leader` on a follower
     // that only relays the reply.
-    if reply.reason() == Some(Reason::Conflict.name()) && route != RequestRoute::Leader {
+    if reply.reason() == Some(Reason::Conflict) && route != RequestRoute::Leader {
         metrics.count_conflict(&request.key());
     }
 }
@@ -43,7 +43,7 @@ pub(super) fn record_signature(
 
     // Any wallet can request an operation, so only a consensus message shows that a baker is
     // connected.
-    if consensus_kind(request).is_some()
+    if request.consensus_kind().is_some()
         && let Some(host) = client.host()
     {
         recent.record_delivery(host, request.key());
@@ -119,7 +119,7 @@ pub(super) fn record_rejection(
         },
         requested_key: request.key(),
         generation: enrolled.map(|enrolled| enrolled.generation),
-        kind: consensus_kind(request),
+        kind: request.consensus_kind(),
         in_a_row: 1,
         levels: level.into_iter().collect(),
         attribution,
@@ -187,14 +187,6 @@ fn forbidden_cost(request: &SignerRequest, reason: Reason) -> Option<Cost> {
         Err(DecodeError::OperationRefused { .. }) => Some(Cost::FundsAndStake),
         Ok(_) | Err(_) => None,
     }
-}
-
-/// Returns the message type that the magic byte indicates, even if the rest is malformed.
-fn consensus_kind(request: &SignerRequest) -> Option<Kind> {
-    Kind::ALL
-        .iter()
-        .copied()
-        .find(|kind| kind.name() == request.label())
 }
 
 /// Reads a consensus message's type and level from its bytes. The request context can't supply

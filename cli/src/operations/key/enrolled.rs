@@ -1,14 +1,12 @@
 //! Looks up the enabled keys, and when they start signing.
 
 use node::octez_node::OctezNode;
+use status::BLOCK_TIME_S;
 use tezos::PublicKeyHash;
 
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::ui::Progress;
-
-/// A level takes six seconds on Mainnet.
-const LEVELS_PER_MINUTE: u32 = 10;
 
 pub(crate) async fn enabled(machine: &Machine) -> Result<Vec<PublicKeyHash>> {
     let _progress = Progress::start("Waiting for a quorum to confirm the enrolled keys");
@@ -24,7 +22,7 @@ pub(crate) async fn enabled(machine: &Machine) -> Result<Vec<PublicKeyHash>> {
 pub(crate) struct SigningStart {
     pub(crate) level: u32,
     /// Rounded to the nearest minute.
-    pub(crate) minutes_left: u32,
+    pub(crate) minutes_left: u64,
 }
 
 /// Returns the level from which all of these keys sign, and roughly how many minutes away it is.
@@ -49,7 +47,8 @@ pub(crate) async fn first_level(
     }
 
     let levels_left = first.saturating_sub(head.get());
-    let minutes_left = levels_left.saturating_add(LEVELS_PER_MINUTE / 2) / LEVELS_PER_MINUTE;
+    let seconds_left = u64::from(levels_left).saturating_mul(BLOCK_TIME_S);
+    let minutes_left = seconds_left.saturating_add(30) / 60;
     Some(SigningStart {
         level: first,
         minutes_left,

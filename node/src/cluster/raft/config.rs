@@ -35,7 +35,6 @@ pub(in crate::cluster) fn create(
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every),
         max_in_snapshot_log_to_keep: snapshots.keep,
         purge_batch_size: snapshots.purge_batch,
-        replication_lag_threshold: snapshots.every.max(snapshots.keep).saturating_mul(2),
         // Otherwise, a restarted leader would campaign immediately, without a pre-vote and before
         // its peers have checked its disk for a rollback.
         enable_leader_restore: Some(false),

@@ -46,7 +46,10 @@ async fn unknown_keys_and_plain_http_are_refused() {
     sign.authorized_only = true;
     let reply = world.send(NodeId(2), plain).await;
     assert_eq!(
-        (reply.to_http().status().as_u16(), reply.reason()),
+        (
+            reply.to_http().status().as_u16(),
+            reply.reason().map(status::Reason::name)
+        ),
         (403, Some("plain_http"))
     );
     assert_eq!(signer.signed(), 0);
@@ -141,7 +144,10 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
             .send(follower, prove(&key.key(), authorized_only))
             .await;
         assert_eq!(
-            (reply.to_http().status().as_u16(), reply.reason()),
+            (
+                reply.to_http().status().as_u16(),
+                reply.reason().map(status::Reason::name)
+            ),
             (403, Some(reason))
         );
     }

@@ -129,7 +129,11 @@ async fn requests_fail_immediately_after_one_full_leader_wait() {
         }
         let started = Instant::now();
         let delayed = world.send(follower, request()).await;
-        assert_eq!(delayed.reason(), Some("no_leader"), "{delayed:?}");
+        assert_eq!(
+            delayed.reason().map(status::Reason::name),
+            Some("no_leader"),
+            "{delayed:?}"
+        );
         assert!(started.elapsed() >= leader_wait && started.elapsed() < Times::default().deadline);
 
         let started = Instant::now();
