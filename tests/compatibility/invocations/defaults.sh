@@ -90,7 +90,7 @@ declare_key "authorized_keys = ['$authorized_key']"
 expect 64 "${q[@]}" key apply keys.toml --yes
 printed 'kinds = ['
 expect 64 "${q[@]}" key enroll "$new" --authorized-key $authorized_key --yes
-read -ra advised < <(sed -n 's/^ *quorate //p' stderr)
+read -ra advised < <(sed -n 's/^quorate: *quorate //p' stderr)
 expect 0 quorate "${advised[@]}"
 has_setting "$new" 'kinds: block'
 eventually sh -c "${q[*]} status --json | grep tz3_bakes"

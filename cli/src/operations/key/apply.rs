@@ -20,6 +20,14 @@ use crate::keys_file::{DeclaredKey, warnings};
 use crate::local::AdminClient;
 use crate::ui::{Progress, Prompt, Style, Text, output};
 
+/// The observation periods of the keys that a file activates.
+struct Periods {
+    notices: Vec<Notice>,
+    /// Fails if a key can't have its period. This is reported only after any safety stop, because
+    /// its advice would lift that stop.
+    head_check: Result<()>,
+}
+
 pub(crate) async fn apply(
     config_file: &Path,
     node: AdminClient,
@@ -30,12 +38,12 @@ pub(crate) async fn apply(
     let config = &Config::load(config_file)?;
     let reports = node.keys().await?;
     fill_in_defaults(config, &node, &reports, &mut wanted, prompt).await?;
-    let notices = adjust_first_levels(config, &node, &reports, &mut wanted).await?;
+    let periods = adjust_first_levels(config, &node, &reports, &mut wanted).await?;
     print_undeclared(&reports, &wanted);
 
     let steps = plan::plan(&reports, &wanted);
     if steps.is_empty() {
-        notices.iter().for_each(Notice::print);
+        periods.notices.iter().for_each(Notice::print);
         output::line("nothing to change");
         return Ok(());
     }
@@ -54,7 +62,7 @@ pub(crate) async fn apply(
             &node,
             &reports,
             &mut wanted,
-            &notices,
+            &periods,
             intent,
             prompt,
         )
@@ -114,7 +122,7 @@ async fn confirm_and_commit(
     node: &AdminClient,
     reports: &KeyReports,
     wanted: &mut [DeclaredKey],
-    notices: &[Notice],
+    periods: &Periods,
     intent: Intent,
     prompt: Prompt,
 ) -> Result<()> {
@@ -125,7 +133,8 @@ async fn confirm_and_commit(
             ..intent
         })
         .clear_commands(reports, &plan::commands(&steps), async || {
-            notices.iter().for_each(Notice::print);
+            periods.head_check.clone()?;
+            periods.notices.iter().for_each(Notice::print);
             confirm(reports, &steps, prompt)
         })
         .await?;
@@ -134,9 +143,11 @@ async fn confirm_and_commit(
     // period, so recompute the first levels from its new head.
     if !prompt.assumes_yes() {
         let latest = adjust_first_levels(config, node, reports, wanted).await?;
+        latest.head_check?;
         latest
+            .notices
             .iter()
-            .filter(|notice| !notices.contains(notice))
+            .filter(|notice| !periods.notices.contains(notice))
             .for_each(Notice::print);
     }
 
@@ -185,13 +196,17 @@ async fn adjust_first_levels(
     node: &AdminClient,
     reports: &KeyReports,
     wanted: &mut [DeclaredKey],
-) -> Result<Vec<Notice>> {
+) -> Result<Periods> {
     let affected: Vec<_> = wanted
         .iter_mut()
         .filter(|declared| activates_or_changes_chains(reports, declared))
         .collect();
+    let mut periods = Periods {
+        notices: Vec::new(),
+        head_check: Ok(()),
+    };
     if affected.is_empty() {
-        return Ok(Vec::new());
+        return Ok(periods);
     }
 
     let keys: Vec<_> = affected
@@ -201,13 +216,19 @@ async fn adjust_first_levels(
     // Without an explicit octez-node, this reads the chain head from the one in `node.toml`.
     let period = ObservationPeriod::fetch(config, node, None, &keys).await?;
 
-    let mut notices = Vec::new();
     for (declared, key) in affected.into_iter().zip(keys) {
         let current = reports.enrolled_key(key);
         let chains = &mut declared.enrollment.policy.chains;
-        notices.extend(period.adjust(key, current.as_ref(), chains, declared.enabled)?);
+        let notices = period.adjust(key, current.as_ref(), chains, declared.enabled)?;
+        periods.notices.extend(notices);
+
+        if let Some(resumed) = current.filter(|current| declared.enabled && current.is_stopped()) {
+            periods.head_check = periods
+                .head_check
+                .and_then(|()| period.require_head(&resumed));
+        }
     }
-    Ok(notices)
+    Ok(periods)
 }
 
 fn activates_or_changes_chains(reports: &KeyReports, declared: &DeclaredKey) -> bool {

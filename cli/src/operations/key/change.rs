@@ -222,6 +222,7 @@ impl KeyChange {
             let mut policy = current.policy.clone();
             let enabled = true;
             let notices = period.adjust(key, Some(&current), &mut policy.chains, enabled)?;
+            period.require_head(&current)?;
 
             let expected = EnrolledKey {
                 generation,

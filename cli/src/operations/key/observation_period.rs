@@ -85,9 +85,7 @@ impl ObservationPeriod {
         *chains = safe_first_levels(key, current, &wanted, enabled, &self.evidence);
 
         if let Some(current) = current.filter(|current| enabled && current.is_stopped()) {
-            let notice = self.resumption_notice(current, chains)?;
-            self.require_head(current)?;
-            return Ok(vec![notice]);
+            return Ok(vec![self.resumption_notice(current, chains)?]);
         }
         let chain_ids = self.evidence.chains.keys();
         Ok(chain_ids
@@ -96,7 +94,7 @@ impl ObservationPeriod {
     }
 
     /// Refuses to enable a key without its period, unless the key couldn't have one here anyway.
-    fn require_head(&self, key: &EnrolledKey) -> Result<()> {
+    pub(super) fn require_head(&self, key: &EnrolledKey) -> Result<()> {
         let Err(reason) = &self.head else {
             return Ok(());
         };
