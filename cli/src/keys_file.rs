@@ -9,7 +9,6 @@ pub mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::admin::KeyReports;
-use node::input;
 use rules::command::{Edit, Enrollment};
 use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;

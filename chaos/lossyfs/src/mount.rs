@@ -97,7 +97,7 @@ fn has_fusermount() -> bool {
 pub struct Mount {
     point: PathBuf,
     shared: Arc<Shared>,
-    session: BackgroundSession,
+    _session: BackgroundSession,
 }
 
 impl fmt::Debug for Mount {
@@ -135,7 +135,7 @@ impl Mount {
         let mount = Self {
             point,
             shared: Arc::clone(&shared),
-            session,
+            _session: session,
         };
 
         // If the thread can't be started, dropping `mount` unmounts the file system again.
@@ -154,12 +154,6 @@ impl Mount {
     /// Returns the canonical path of the mount point.
     pub fn path(&self) -> &Path {
         &self.point
-    }
-
-    /// Returns whether another process has unmounted the file system.
-    #[must_use]
-    pub fn is_unmounted(&self) -> bool {
-        self.session.guard.is_finished()
     }
 }
 

@@ -11,7 +11,6 @@ use toml::de::{DeTable, DeValue, ValueDeserializer};
 
 use super::diagnostics::{Diagnostic, Diagnostics};
 use super::normalize::normalize_strings;
-use crate::input;
 
 /// A parsed TOML document and the errors found in it so far.
 #[derive(Debug)]

@@ -207,7 +207,7 @@ async fn a_hung_key_does_not_block_other_keys_r43() {
     let count = |reason| {
         replies
             .iter()
-            .filter(|reply| reply.reason().map(status::Reason::name) == Some(reason))
+            .filter(|reply| reply.reason().map(Reason::name) == Some(reason))
             .count()
     };
     assert_eq!(count("overloaded"), 16);

@@ -10,7 +10,6 @@ use node::exit::{Exit, ExitError};
 use node::facts::HostReport;
 use node::facts::RosterKey;
 use status::Severity;
-use tezos::PublicKeyHash;
 
 use super::connected::Evidence;
 use super::finding::{Finding, LocalCode};

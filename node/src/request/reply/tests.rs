@@ -73,11 +73,7 @@ async fn every_refusal_and_failure_has_its_status_and_reason() {
         let response = reply.to_http();
         assert_eq!(response.status(), status, "{reason}");
         assert_eq!(response.headers()[header::CONTENT_TYPE], "application/json");
-        assert_eq!(
-            reply.reason().map(status::Reason::name),
-            Some(reason),
-            "{reason}"
-        );
+        assert_eq!(reply.reason().map(Reason::name), Some(reason), "{reason}");
 
         let overloaded = matches!(reply, Reply::Failed(Failed::Overloaded(_)));
         assert_eq!(
@@ -158,7 +154,7 @@ async fn a_replayed_signature_has_the_same_response() {
             body(&reply).await,
             format!("{{\"signature\":\"{signature}\"}}\n")
         );
-        assert_eq!(reply.reason().map(status::Reason::name), None);
+        assert_eq!(reply.reason().map(Reason::name), None);
     }
 
     let proven = Reply::Proven {
@@ -232,7 +228,7 @@ fn refused_operator_commands_share_one_status_and_reason() {
         assert_eq!(
             (
                 reply.to_http().status().as_u16(),
-                reply.reason().map(status::Reason::name)
+                reply.reason().map(Reason::name)
             ),
             (409, Some("command_refused"))
         );

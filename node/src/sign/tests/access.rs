@@ -48,7 +48,7 @@ async fn unknown_keys_and_plain_http_are_refused() {
     assert_eq!(
         (
             reply.to_http().status().as_u16(),
-            reply.reason().map(status::Reason::name)
+            reply.reason().map(Reason::name)
         ),
         (403, Some("plain_http"))
     );
@@ -146,7 +146,7 @@ async fn only_a_bls_key_gets_a_proof_of_possession() {
         assert_eq!(
             (
                 reply.to_http().status().as_u16(),
-                reply.reason().map(status::Reason::name)
+                reply.reason().map(Reason::name)
             ),
             (403, Some(reason))
         );

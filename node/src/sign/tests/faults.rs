@@ -130,7 +130,7 @@ async fn requests_fail_immediately_after_one_full_leader_wait() {
         let started = Instant::now();
         let delayed = world.send(follower, request()).await;
         assert_eq!(
-            delayed.reason().map(status::Reason::name),
+            delayed.reason().map(Reason::name),
             Some("no_leader"),
             "{delayed:?}"
         );

@@ -89,10 +89,7 @@ async fn a_request_retried_during_an_hsm_restart_is_counted_once_r45() {
         let send = || world.sign(node, &signer, attestation(level, 1));
         let attempts = signer.signed();
         signer.set_restarting(true);
-        assert_eq!(
-            send().await.reason().map(status::Reason::name),
-            Some("cannot_sign")
-        );
+        assert_eq!(send().await.reason().map(Reason::name), Some("cannot_sign"));
         assert!(
             signer.signed() > attempts + 1,
             "the request was not retried"

@@ -99,10 +99,7 @@ async fn a_lost_signature_is_replaced_by_the_first_recorded_one_r14() {
     hsm.set_failing(true);
 
     let reply = world.sign(NodeId(1), &hsm, attestation(10, 1)).await;
-    assert_eq!(
-        reply.reason().map(status::Reason::name),
-        Some("cannot_sign")
-    );
+    assert_eq!(reply.reason().map(Reason::name), Some("cannot_sign"));
     assert_eq!(hsm.signed(), 1, "signed, then lost");
 
     hsm.set_failing(false);
