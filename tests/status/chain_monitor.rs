@@ -139,22 +139,17 @@ async fn a_reenabled_key_gets_an_observation_period_r24() {
     bakery.bake(160, &[Kind::Preattestation]).await;
     assert!(unchanged().await.contains("nothing to change"));
 
-    // Without a finding, a baker need not wait for a broken octez-node.
+    // Even without a finding, the key needs a head, which another octez-node can supply.
     bakery.chain.facts().fault = Fault::Restarts;
     assert!(unchanged().await.contains("nothing to change"));
     assert!(bakery.key("disable", &[]).await.0);
     let (succeeded, output) = bakery.key("enable", &[]).await;
-    assert!(
-        succeeded && output.contains("signing immediately"),
-        "{output}"
-    );
-    bakery.bake(161, &[Kind::Preattestation]).await;
+    assert!(!succeeded && output.contains("--head"), "{output}");
 
-    assert!(bakery.key("disable", &[]).await.0);
     let other_head = MockOctezNode::start(CHAIN, 170).head();
     let (succeeded, output) = bakery.key("enable", &["--head", &other_head]).await;
     assert!(
-        succeeded && output.contains("200, but Quorate cannot detect"),
+        succeeded && output.contains("200, but nobody is watching"),
         "{output}"
     );
 }
