@@ -448,7 +448,7 @@ fn copyable_key_is_transferred_between_hsms() {
         .press_ctrl_c();
 
     let [copyable, locked] = ["a --copyable", "b"].map(|label| {
-        let generate = format!("key generate p256 --keystore 2 --label {label}");
+        let generate = format!("key generate secp256k1 --keystore 2 --label {label}");
         let output = site.script(1, &generate).unwrap();
 
         // The output starts with the key's address.
@@ -483,7 +483,9 @@ fn copyable_key_is_transferred_between_hsms() {
         "$OTHER/consensus_key",
         &json!({ "active": { "pkh": locked } }),
     );
-    let error = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
+    let error = site
+        .script(1, "key add --baker $OTHER --authorized-key none --yes")
+        .unwrap_err();
     assert!(
         error.contains(&format!(
             "n2 is a voting member but cannot sign with {locked}: the key cannot leave this HSM"

@@ -11,7 +11,7 @@ use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, po
 
 /// Creates a key that only node 1 has, and enrolls it. Returns its hash, and what was printed.
 async fn enroll_new_key(world: &World, first_level: u32) -> (String, String) {
-    let generated = world.quorate(1, &["key", "generate", "p256"]).await;
+    let generated = world.quorate(1, &["key", "generate", "secp256k1"]).await;
     let (hash, public_key) = generated.split_once("  ").unwrap();
     let chain = format!("{CHAIN}={first_level}");
     let enroll = ["key", "enroll", public_key, "--chain", &chain, "--yes"];
