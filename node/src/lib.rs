@@ -29,6 +29,7 @@ pub mod own_address;
 pub mod peers;
 pub mod records;
 pub mod request;
+pub mod resolver;
 pub mod run;
 mod side_file;
 pub mod sign;

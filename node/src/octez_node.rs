@@ -30,7 +30,7 @@ use tezos::{ChainId, Level};
 pub use self::error::OctezError;
 use crate::exit::ExitError;
 use crate::http_client::{self, describe, root_cause};
-use crate::peers::resolver::Resolver;
+use crate::resolver::Resolver;
 
 /// How far the head's timestamp can be from the local clock.
 ///

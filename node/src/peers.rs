@@ -28,7 +28,6 @@ pub(crate) mod peer_client;
 pub mod peer_table;
 pub mod pins;
 pub mod probe;
-pub mod resolver;
 pub mod tls;
 pub mod tls_transport;
 pub mod transport;

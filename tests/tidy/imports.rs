@@ -20,7 +20,7 @@ const CLI_LAYERS: [&str; 10] = [
     "ui",
 ];
 
-const NODE_LAYERS: [&str; 28] = [
+const NODE_LAYERS: [&str; 29] = [
     "run",
     "admin",
     "ops",
@@ -47,6 +47,7 @@ const NODE_LAYERS: [&str; 28] = [
     "admission",
     "json_file",
     "own_address",
+    "resolver",
     "http_client",
     "tls_provider",
 ];

@@ -14,8 +14,9 @@ use tezos::sanitize::shell_quote;
 use super::slot::{ConnectionSlot, unit_file, write};
 use super::{haproxy_unit, reload};
 use crate::Result;
-use crate::local::machine::{Machine, run, systemctl};
+use crate::local::machine::{Machine, systemctl};
 use crate::local::process::Process;
+use crate::local::shell_command::run;
 use crate::local::systemd::{Unit, has_systemd};
 
 pub(crate) const HAPROXY: &str = "/usr/sbin/haproxy";

@@ -304,7 +304,7 @@ mod tests {
         let key = random_key();
         for (settings, expected) in [
             ("", "no chain"),
-            ("role = “baker”", "line 3: contains the character “"),
+            ("role = “baker”", "line 3: string values must be quoted"),
             ("\u{a0}role = 'baker'", "line 3: "),
             (
                 "chains = { NetXdQprcVkpaWU = 0 }",

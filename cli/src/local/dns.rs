@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::thread;
 
-use node::peers::resolver::Resolver;
+use node::resolver::Resolver;
 use parking_lot::Mutex;
 use reqwest::Url;
 

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{env, fmt, io};
+use std::{fmt, io};
 
 use node::admin::WatermarkExport;
 use node::config::{Config, DEFAULT_CONFIG_PATH, SignerAddress};
@@ -21,6 +21,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use status::Status;
 use tokio::time::{Instant, sleep};
 
+use super::shell_command::run;
 use super::systemd::{Unit, has_systemd};
 use super::worker::{Task, exit_from_code, quorate_command};
 use super::{AdminClient, exit_log, runtime, user};
@@ -374,40 +375,4 @@ pub(crate) fn service_property(name: &str) -> Option<String> {
     systemctl(&format!("show --value -p {name} quorate"))
         .ok()
         .filter(|value| !value.is_empty())
-}
-
-/// Runs a program and returns its standard output, or its standard error if it fails.
-pub(crate) fn run(command: &mut Command) -> Result<String> {
-    // After a plain `su`, and in cron jobs, `PATH` lacks some of these.
-    let mut path = env::var_os("PATH").unwrap_or_default();
-    if !path.is_empty() {
-        path.push(":");
-    }
-    path.push("/usr/sbin:/usr/bin:/sbin:/bin");
-
-    let output = command
-        .env("PATH", path)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| {
-            ExitError::io(format!(
-                "cannot run {}: {error}",
-                command.get_program().display()
-            ))
-        })?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    }
-
-    let error = String::from_utf8_lossy(&output.stderr);
-    Err(ExitError::new(
-        exit_from_code(output.status.code()),
-        error.trim(),
-    ))
-}
-
-/// Returns whether the operator's shell can find a program.
-pub(crate) fn is_in_path(program: &str) -> bool {
-    env::split_paths(&env::var_os("PATH").unwrap_or_default())
-        .any(|dir| dir.join(program).is_file())
 }

@@ -1,13 +1,14 @@
 //! Commands that run as a particular user, and that can be shown to the operator first.
 
-use std::fmt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
+use std::{env, fmt};
 
 use nix::unistd::{Uid, User};
+use node::exit::ExitError;
 use tezos::sanitize::shell_quote;
 
-use super::machine::{is_in_path, run};
+use super::worker::exit_from_code;
 use crate::Result;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -120,6 +121,42 @@ fn switch_user_prefix(user: Uid) -> Vec<String> {
     ["setpriv", &set_user, "--regid=65534", "--clear-groups"]
         .map(str::to_owned)
         .into()
+}
+
+/// Runs a program and returns its standard output, or its standard error if it fails.
+pub(crate) fn run(command: &mut Command) -> Result<String> {
+    // After a plain `su`, and in cron jobs, `PATH` lacks some of these.
+    let mut path = env::var_os("PATH").unwrap_or_default();
+    if !path.is_empty() {
+        path.push(":");
+    }
+    path.push("/usr/sbin:/usr/bin:/sbin:/bin");
+
+    let output = command
+        .env("PATH", path)
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| {
+            ExitError::io(format!(
+                "cannot run {}: {error}",
+                command.get_program().display()
+            ))
+        })?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    }
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    Err(ExitError::new(
+        exit_from_code(output.status.code()),
+        error.trim(),
+    ))
+}
+
+/// Returns whether the operator's shell can find a program.
+pub(crate) fn is_in_path(program: &str) -> bool {
+    env::split_paths(&env::var_os("PATH").unwrap_or_default())
+        .any(|dir| dir.join(program).is_file())
 }
 
 pub(crate) fn account(user: Uid) -> Option<User> {

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use nix::unistd::getgrouplist;
+use nix::unistd::{User, getgrouplist};
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use raft_store::disk::{self, FileError};
@@ -15,7 +15,6 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use tezos::sanitize::shell_quote;
 
-use super::shell_command::account;
 use crate::Result;
 
 /// The package's data directory, which belongs to the service user.
@@ -206,7 +205,7 @@ fn switch_to(owner: &Metadata) -> io::Result<()> {
 /// account, which is common in containers.
 fn groups(user: u32) -> Vec<Gid> {
     let list = || {
-        let account = account(user.into())?;
+        let account = User::from_uid(user.into()).ok()??;
         getgrouplist(&CString::new(account.name).ok()?, account.gid).ok()
     };
 

@@ -33,7 +33,7 @@ use crate::peers::invitation::{
 };
 use crate::peers::join_protocol::OperatorService;
 use crate::peers::probe::fetch_fingerprint;
-use crate::peers::resolver;
+use crate::resolver;
 use crate::side_file::{Checksummed, load, store};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,9 +15,9 @@ use tokio_rustls::client::TlsStream;
 
 use super::addresses::Addresses;
 use super::connection::set_socket_options;
-use super::resolver::{Resolver, connect_timed_out};
 use super::tls::HANDSHAKE_TIMEOUT;
 use super::transport::PACKET_MAX;
+use crate::resolver::{Resolver, connect_timed_out};
 
 /// Long enough for a busy node's stalled handshakes to time out and free their slots.
 pub(super) const RETRY_PERIOD: Duration = HANDSHAKE_TIMEOUT.saturating_mul(2);

@@ -18,9 +18,9 @@ use tokio_rustls::{client, server};
 use super::addresses::Addresses;
 use super::dial::connect;
 use super::json_frame;
-use super::resolver::Resolver;
 use super::tls::{OwnKey, drill_client_config};
 use crate::metrics::RequestOutcome;
+use crate::resolver::Resolver;
 
 /// How often a node with nothing to report sends an empty message.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(200);

@@ -17,9 +17,9 @@ use super::addresses::Addresses;
 use super::connection::Connection;
 use super::diagnosis::{Failure, describe};
 use super::dial::connect;
-use super::resolver::{Resolver, connect_timed_out};
 use super::tls::{HANDSHAKE_TIMEOUT, OwnKey, client_config};
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
+use crate::resolver::{Resolver, connect_timed_out};
 
 /// A connection that may still be opening. Concurrent requests all wait for the same attempt.
 type Connecting = Shared<BoxFuture<'static, Result<Connection, Failure>>>;

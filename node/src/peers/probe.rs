@@ -15,9 +15,9 @@ use super::addresses::Addresses;
 use super::connection::Connection;
 use super::diagnosis::{OTHER_VERSION, is_other_version};
 use super::dial::{RETRY_PERIOD, connect, retry_if_dropped};
-use super::resolver::Resolver;
 use super::tls::{OwnKey, discovery_client_config, peer_fingerprint, unpinned_client_config};
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
+use crate::resolver::Resolver;
 
 /// How long a one-off probe waits for a TCP connection, and then for a response.
 const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3);

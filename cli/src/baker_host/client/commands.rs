@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use nix::unistd::Uid;
 use raft_store::disk;
 
-use crate::local::machine::is_in_path;
 use crate::local::octez::{Container, Program, is_owned_by_root_or};
+use crate::local::shell_command::is_in_path;
 use crate::local::shell_command::{ShellCommand, account};
 use crate::local::wallets::{BACKUP_PREFIX, Wallet};
 

@@ -45,7 +45,7 @@ struct State {
 impl Resolver {
     /// Creates a resolver outside the shared cache, so that other names can't evict a member's last
     /// known address.
-    pub(super) fn new(address: &str) -> Arc<Self> {
+    pub(crate) fn new(address: &str) -> Arc<Self> {
         let state = State {
             known: address.parse().into_iter().collect(),
             ..State::default()
@@ -63,7 +63,7 @@ impl Resolver {
     }
 
     /// Returns the last known addresses without starting a lookup.
-    pub(super) fn known(&self) -> Vec<SocketAddr> {
+    pub(crate) fn known(&self) -> Vec<SocketAddr> {
         self.state.borrow().known.clone()
     }
 
@@ -92,7 +92,7 @@ impl Resolver {
     /// Dials the known addresses, and any new ones as soon as the lookup finds them. They are
     /// dialed concurrently because some may drop packets. `limit` applies to each address and
     /// excludes the lookup.
-    pub(super) async fn connect<F>(
+    pub(crate) async fn connect<F>(
         self: &Arc<Self>,
         limit: Duration,
         dial: impl Fn(SocketAddr) -> F,
@@ -180,7 +180,7 @@ pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
         .await
 }
 
-pub(super) fn connect_timed_out() -> io::Error {
+pub(crate) fn connect_timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out")
 }
 
