@@ -28,15 +28,11 @@ fn open_key(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     }
 
     let diagnosis = format!("Anyone who can reach a node can request signatures for {hash}");
-    let commands = vec![
-        "quorate connect --request-key".to_owned(),
-        format!("quorate key edit {hash} --authorized-key PUBLIC_KEY"),
-    ];
     Some(
-        Problem::new(Code::OpenKey, Severity::Nothing, diagnosis).with_commands(
-            "One such request can cost your baker many levels. Create an authorized key on the \
-             baker host, and then require it on a node",
-            commands,
+        Problem::new(Code::OpenKey, Severity::Nothing, diagnosis).with_command(
+            "One such request can cost your baker many levels. Create an authorized key with \
+             `quorate connect --request-key` on the baker host, and then require it on a node",
+            format!("quorate key edit {hash} --authorized-key PUBLIC_KEY"),
         ),
     )
 }

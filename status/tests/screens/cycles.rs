@@ -333,7 +333,13 @@ fn a_lasting_fault_is_urgent_from_half_of_the_allowance_until_the_rewards_are_lo
                 .urgent
                 .first()
                 .is_some_and(|at| outcome.used_percent(*at) < 60);
-            is_in_time && outcome.urgent.len() > 6 * 60
+
+            // A baker with few slots can look repaired for a moment.
+            let minutes = (0..CYCLE - 1).filter(|at| at % MINUTE == 0);
+            let at_risk =
+                Vec::from_iter(minutes.filter(|at| (60..100).contains(&outcome.used_percent(*at))));
+            let urgent = at_risk.iter().filter(|at| outcome.urgent.contains(at));
+            is_in_time && urgent.count() * 10 >= at_risk.len() * 8
         });
         assert!(was_urgent >= 0.95, "{case:?}: {was_urgent}");
     }
