@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use test_kit::octez_node::MockOctezNode;
 use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 
@@ -52,13 +53,16 @@ async fn key_check_reflects_the_latest_committed_change() {
     }
 
     let complete = format!("{hash}\n  n1  can sign\n  n2  can sign\n  n3  can sign");
+    let octez_node = MockOctezNode::start(CHAIN, 100);
+    let head = octez_node.head();
     for id in [2, 3, 2, 3] {
         let disable = ["key", "disable", &hash, "--yes"];
         world.quorate(1, &disable).await;
         let (_, output) = world.run_command(id, &["key", "check"]).await;
         assert!(!output.contains(&hash), "{output}");
 
-        world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
+        let enable = ["key", "enable", &hash, "--head", &head, "--yes"];
+        world.quorate(1, &enable).await;
         assert!(run_key_check(&world, id, &[&complete]).await);
     }
 

@@ -14,7 +14,7 @@ use crate::ui::Progress;
 use crate::ui::prompt::singular_or_plural;
 
 /// A status takes longer with many keys, so asking more often would slow their delivery.
-pub(super) const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Shows the operator how many keys have yet to arrive, and notices when they stop arriving.
 pub(super) struct Arrival {

@@ -73,9 +73,12 @@ pub(super) fn overdue_nonce(key: &KeyFacts) -> Option<Problem> {
         count_noun((left_s / 60).max(1), "minute")
     );
     let problem = Problem::new(Code::Missed, Severity::Now, diagnosis).with_fix(
-        "Start the baker that baked that block, and its octez-node. It reveals the nonce by itself, \
-         but only from the wallet that it used then. If it has a new host or wallet, stop it, copy \
-         the files whose names end in `_nonces` from the old wallet, and start it again.",
+        format!(
+        "If your baker or its octez-node is stopped, start it, and it reveals the nonce by itself. If \
+         it has a new host or wallet, leave the old baker off, because running both can get you \
+         slashed. If you trust the old disk, copy the nonce from it, as described in {}.",
+        manual::section("troubleshooting", "A seed nonce is overdue")
+    ),
     );
     Some(problem.with_aspect("nonce").with_key(key.hash))
 }
@@ -105,6 +108,7 @@ pub(crate) fn summary(allowances: Allowances) -> Option<String> {
         attestations,
         dal,
         unrevealed_nonce,
+        are_nonces_unchecked,
     } = allowances;
     let rewards = match dal {
         Some(_) => "attestation and DAL rewards",
@@ -134,6 +138,9 @@ pub(crate) fn summary(allowances: Allowances) -> Option<String> {
             "Allowed misses used this cycle: {}.",
             figures.join(", ")
         ));
+    }
+    if attestations.is_some() && are_nonces_unchecked {
+        sentences.push("The seed nonces could not be checked.".to_owned());
     }
     if dal.is_some_and(|dal| dal.is_lost) {
         sentences.push("This cycle's DAL rewards are lost.".to_owned());

@@ -66,6 +66,9 @@ pub struct Allowances {
     /// The level of a block whose seed nonce wasn't revealed in time, which has lost both rewards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrevealed_nonce: Option<Level>,
+    /// Whether the seed nonces are still unknown, long after they were due to be read.
+    #[serde(skip)]
+    pub are_nonces_unchecked: bool,
 }
 
 impl Allowances {
@@ -238,10 +241,12 @@ impl CycleReadings {
             is_lost: allowance.is_lost || are_both_lost,
             ..allowance
         };
+        let Reading(elapsed, ..) = self.recent_attestations.latest.unwrap_or_default();
         Allowances {
             attestations: attestations.map(with_losses),
             dal: self.dal_allowance().map(with_losses),
             unrevealed_nonce,
+            are_nonces_unchecked: self.seed_nonces.is_none() && u64::from(elapsed) > WINDOW_LEVELS,
         }
     }
 

@@ -8,8 +8,8 @@ use std::env;
 use std::rc::Rc;
 
 use status::{
-    AlertState, AttestationSlots, CycleReadings, DalParticipation, DalSlots, SeedNonces, Status,
-    Topic,
+    AlertState, AttestationSlots, CycleReadings, DalParticipation, DalSlots, Overview, SeedNonces,
+    Status, Topic,
 };
 
 use crate::cluster::{healthy, level, the_key};
@@ -272,6 +272,30 @@ fn losing_cases() -> Vec<(Case, &'static str)> {
         }
     }
     cases
+}
+
+#[test]
+fn the_allowance_says_when_the_seed_nonces_are_unknown_r55() {
+    let slots = AttestationSlots {
+        expected: 9000,
+        allowed: 3000,
+        missed: 0,
+    };
+    for (elapsed, seed_nonces, is_mentioned) in [
+        (MINUTE, None, false),
+        (HOUR, None, true),
+        (HOUR, Some(SeedNonces::Revealed), false),
+    ] {
+        let mut readings = CycleReadings::new(FIRST_LEVEL);
+        readings.length = Some(CYCLE);
+        readings.seed_nonces = seed_nonces;
+        readings.record_attestations(level(FIRST_LEVEL + elapsed), Some(slots));
+
+        let mut facts = healthy(3);
+        the_key(&mut facts).allowances = readings.allowances();
+        let overview = serde_json::to_string(&Overview::new(&Status::new(facts))).unwrap();
+        assert_eq!(overview.contains("could not be checked"), is_mentioned);
+    }
 }
 
 #[test]

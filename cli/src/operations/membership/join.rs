@@ -22,8 +22,8 @@ use tokio::time::sleep;
 use self::inviter::InviterClient;
 use super::invite::wait::ADD_TIMEOUT;
 use crate::Result;
-use crate::local::machine::{Machine, POLL_INTERVAL};
-use crate::operations::arrival::Arrival;
+use crate::local::machine::Machine;
+use crate::operations::arrival::{Arrival, STATUS_INTERVAL};
 use crate::operations::config::host::{self, HostOptions};
 use crate::operations::config::reconfigure;
 use crate::operations::next_steps;
@@ -351,7 +351,7 @@ async fn wait_until_ready(machine: &Machine, response: &JoinResponse) -> Result<
             return Ok(());
         }
         arrival.observe(&status);
-        sleep(POLL_INTERVAL).await;
+        sleep(STATUS_INTERVAL).await;
     }
 
     Err(ExitError::failed(format!(
