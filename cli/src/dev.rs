@@ -32,6 +32,8 @@ use self::cluster::Cluster;
 use self::config::Plan;
 use self::deadline::Deadline;
 use crate::Result;
+use crate::local::machine::Machine;
+use crate::recovery::backups;
 use crate::ui::{Progress, Style, Text, output, prompt, screen};
 
 /// Which cluster to run, and whether to stop after the demo.
@@ -80,7 +82,9 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
     let dir = dir.canonicalize().map_err(file_error(&dir))?;
     let _lock = lock(&dir).await?;
 
-    let mut cluster = start(&plan(options, dir)?).await?;
+    // A script uses the cluster as a test fixture, and expects only its own requests.
+    let is_interactive = !options.demo && prompt::has_terminal() && !screen::new().is_piped();
+    let mut cluster = start(&plan(options, dir, is_interactive)?).await?;
     let alarmed_node = demo::run(&mut cluster).await?;
 
     if options.demo {
@@ -89,14 +93,17 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
         return Ok(());
     }
 
-    demo::clear_alarm(&mut cluster, alarmed_node).await?;
-
-    // A script uses the cluster as a test fixture, and expects only its own requests.
-    if !prompt::has_terminal() || screen::new().is_piped() {
+    if !is_interactive {
+        demo::clear_alarm(&mut cluster, alarmed_node).await?;
         demo::print_next_steps(&cluster).await?;
         output::line(STILL_RUNNING);
         return supervise(&mut cluster).await;
     }
+
+    demo::wait_for_reader().await;
+    demo::clear_alarm(&mut cluster, alarmed_node).await?;
+    let config_file = cluster.get(1)?.config();
+    backups::back_up(&Machine { config_file }).await;
 
     let baker = Baker::new(&cluster).await?;
     demo::print_experiments(&cluster).await?;
@@ -104,7 +111,7 @@ async fn run_cluster(options: &DevOptions) -> Result<()> {
     tokio::try_join!(baker.run(), supervise(&mut cluster)).map(drop)
 }
 
-fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
+fn plan(options: &DevOptions, dir: PathBuf, is_interactive: bool) -> Result<Plan> {
     let mut plan = Plan {
         dir,
         program: env::current_exe().map_err(|error| {
@@ -113,11 +120,16 @@ fn plan(options: &DevOptions, dir: PathBuf) -> Result<Plan> {
         signer_port: options.signer_port,
         curves: options.keys.clone(),
         signatures: Some("auto"),
+        role: None,
         tokens: Vec::new(),
         settings: "",
     };
 
-    if plan.curves.is_empty() {
+    // A person gets the kind of key that we recommend. Scripts and `--hsm` exercise every curve.
+    if plan.curves.is_empty() && is_interactive && !options.hsm {
+        plan.curves = vec![Curve::Bls12_381];
+        plan.role = Some("consensus");
+    } else if plan.curves.is_empty() {
         plan.curves = Curve::ALL.to_vec();
     }
     if options.hsm {

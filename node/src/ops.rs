@@ -13,10 +13,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chrono::DateTime;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use raft_store::replica::system_clock;
 use raft_store::runtime::run_blocking;
 use serde_json::{Value, json};
 use status::Overview;
@@ -112,7 +114,7 @@ impl Ops {
             .map(|address| address.ip().to_canonical());
 
         let response = match route {
-            Route::Page => html(status::page(&observer?.status())),
+            Route::Page => html(status::page(&observer?.status(), &current_time())),
             Route::Overview => {
                 reply::json(StatusCode::OK, &json!(Overview::new(&observer?.status())))
             }
@@ -173,6 +175,12 @@ impl Handler for Ops {
             .await
             .unwrap_or_else(|| reply::empty(StatusCode::NOT_FOUND))
     }
+}
+
+fn current_time() -> String {
+    let seconds = i64::try_from(system_clock().as_secs()).unwrap_or_default();
+    let time = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
+    time.format("%F %T UTC").to_string()
 }
 
 fn parameter(query: Option<&str>, name: &str) -> Option<String> {

@@ -14,8 +14,9 @@ use crate::overview::severity;
 use crate::phrasing::capitalize;
 use crate::{Outlook, Overview, Problem, Status};
 
-/// Returns the status page as HTML.
-pub fn page(status: &Status) -> String {
+/// Returns the status page as HTML. `time` says when the status was taken, which reveals a tab that
+/// has stopped refreshing.
+pub fn page(status: &Status, time: &str) -> String {
     let overview = Overview::new(status);
     let page = html! {
         (DOCTYPE)
@@ -30,7 +31,7 @@ pub fn page(status: &Status) -> String {
             body {
                 (header(&overview))
                 main { (sections(&overview)) }
-                footer { (overview.footer) " This page refreshes every 5 seconds." }
+                footer { (overview.footer) " Updated at " (time) ". This page refreshes every 5 seconds." }
             }
         }
     };

@@ -1,6 +1,6 @@
 //! `quorate dev`, the command that a newcomer runs first.
 
-use std::io::{BufRead as _, BufReader, Lines};
+use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -293,11 +293,10 @@ async fn a_script_gets_a_healthy_cluster_that_signs_nothing_by_itself() {
 
 #[tokio::test]
 #[ignore = "in test-rest"]
-async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
-    test_kit::need("curl");
+async fn in_a_terminal_the_story_fits_on_the_screen_and_each_suggestion_works() {
     let dir = directory();
     let line = format!(
-        "stty cols 1000; exec {} dev --signer-port 0 --dir {}",
+        "stty cols 80 rows 24; exec {} dev --signer-port 0 --dir {}",
         shell_quote(quorate()),
         shell_quote(dir.path())
     );
@@ -309,17 +308,28 @@ async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
         .stdin(Stdio::piped());
     let mut running = DevProcess::spawn(&mut terminal);
 
-    // Without `--watch`, the status would scroll the nodes off a small terminal.
-    let watch = running.suggestion("Or run");
-    assert!(watch.contains(" status --watch "), "{watch}");
-    let status = watch.replace(" --watch", "");
-    let kill = running.suggestion("Kill the leader");
-    let drill = running.suggestion("Rehearse");
-    let curl = running.suggestion("Sign an attestation");
+    running.wait_for_line("1. Ask the leader");
+    let lines = running.lines.by_ref().map(Result::unwrap);
+    let story = Vec::from_iter(lines.take_while(|line| !line.contains("Press Enter")));
+    // The first step's heading, the prompt and the cursor take a row each.
+    assert!(story.len() + 3 <= 24, "{story:#?}");
+    assert!(story.iter().all(|line| line.len() <= 80), "{story:#?}");
+    writeln!(running.process.stdin.as_ref().unwrap()).unwrap();
+
+    let kill = running.wait_for_line("kill -9");
+    let kill = &kill[kill.find("kill -9").unwrap()..];
+    let alias = running.wait_for_line("alias quorate=");
+    let status = format!("{}\nquorate status", &alias[alias.find("alias").unwrap()..]);
     running.wait_for_line("is the leader");
     let before = wait_until_healthy(&status).await;
 
-    shell(&kill);
+    assert_eq!(before["keys"].as_array().unwrap().len(), 1);
+    for problem in before["problems"].as_array().unwrap() {
+        let code = problem["code"].as_str().unwrap();
+        assert!(["not_watched", "no_alert"].contains(&code), "{problem}");
+    }
+
+    shell(kill);
     let mut lines = running.lines.by_ref().map(Result::unwrap);
     let outcome = lines.find(|line| line.contains("Signed level") || line.contains("Missed level"));
     assert!(outcome.unwrap().contains("Signed"));
@@ -328,17 +338,13 @@ async fn in_a_terminal_the_demo_keeps_baking_through_each_suggestion() {
         before["leader"]
     );
 
-    assert!(shell(&curl).contains("signature"));
-
-    // The demo's status has notes, which a drill in a terminal leaves out.
-    let drill = shell_quote(format!("stty cols 1000; {drill} --yes"));
-    let result = shell(&format!("script -qefc {drill} /dev/null"));
-    assert!(result.contains("has passed"), "{result}");
-    assert!(
-        shell(&status).contains("cannot vote") && !result.contains("cannot vote"),
-        "{result}"
-    );
-    wait_until_healthy(&status).await;
+    // A script still gets a key on every curve, in the usual order.
+    write!(running.process.stdin.as_ref().unwrap(), "\x03").unwrap();
+    running.wait_for_line("All nodes have stopped");
+    run_demo(dir.path(), &[]);
+    let keys = std::fs::read_to_string(dir.path().join("public-keys")).unwrap();
+    let prefixes = Vec::from_iter(keys.lines().map(|key| &key[..4]));
+    assert_eq!(prefixes, ["edpk", "sppk", "p2pk", "BLpk"]);
 }
 
 #[test]

@@ -86,6 +86,7 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let title = "Quorate is signing - Quorate";
     assert!(page.contains(title), "{page}");
     assert!(page.contains("Signed in the last hour: 1."), "{page}");
+    assert!(page.contains(" UTC. This page refreshes"), "{page}");
 
     world.try_sign(&[1], &key, &message(2)).await.conflict();
     wait_for_text(&world, 1, "conflict", "already signed with different data").await;

@@ -327,6 +327,7 @@ pub(crate) fn plan(curves: &[Curve]) -> Plan {
         signer_port: 0,
         curves: curves.to_vec(),
         signatures: None,
+        role: None,
         tokens: Vec::new(),
         settings: "",
     }

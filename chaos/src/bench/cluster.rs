@@ -85,6 +85,7 @@ impl Build {
             signer_port: 0,
             curves: setup.curves.to_vec(),
             signatures: Some(setup.signatures),
+            role: None,
             tokens: match keystore {
                 SOFT_HSM => vec![1, 2, 3],
                 _ => Vec::new(),
@@ -137,6 +138,7 @@ pub(super) async fn start_without_keys(program: &Path, disks: &Disks) -> Result<
         signer_port: 0,
         curves: Vec::new(),
         signatures: None,
+        role: None,
         tokens: Vec::new(),
         settings: "",
     };

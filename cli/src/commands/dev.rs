@@ -35,7 +35,7 @@ pub(super) struct DevArgs {
     /// Keep the keys in SoftHSM tokens, using a separate cluster in the `hsm` subdirectory
     #[arg(long)]
     hsm: bool,
-    /// Curves to generate keys on [default: all]
+    /// Curves to generate keys on [default: tz4 in a terminal, otherwise all]
     #[arg(long, value_delimiter = ',', hide = true)]
     keys: Vec<Curve>,
     /// Exit after the demo, with code 1 if it failed

@@ -15,8 +15,8 @@ use crate::Result;
 use crate::local::http::get;
 use crate::ui::{Progress, Style, Text, output};
 
-/// The baker has a made-up chain to itself, so it never raises a watermark that a script or the
-/// printed `curl` command relies on.
+/// The baker has a made-up chain to itself, so it never raises a watermark that a script
+/// relies on.
 pub(super) const CHAIN: ChainId = ChainId(*b"qbak");
 
 const LEVELS_PER_BLOCK: u32 = 10;
@@ -104,7 +104,7 @@ impl Baker {
         Ok(())
     }
 
-    /// Unlike [`Cluster::leader`], this doesn't wait for a node that a drill has paused.
+    /// Unlike [`Cluster::leader`], this doesn't wait for a node that is down or frozen.
     async fn leader(&self) -> Option<u64> {
         let probes = self.nodes.iter().map(|(id, url)| {
             Box::pin(async move {

@@ -20,8 +20,9 @@ use crate::Result;
 pub struct Cluster {
     nodes: Vec<NodeProcess>,
     keys: Vec<PublicKey>,
-    /// The signature mode to enroll the keys with.
+    /// The signature mode and the role to enroll the keys with.
     signatures: Option<&'static str>,
+    role: Option<&'static str>,
 }
 
 impl Cluster {
@@ -36,6 +37,7 @@ impl Cluster {
             keys: keys::create(plan, &nodes).await?,
             nodes,
             signatures: plan.signatures,
+            role: plan.role,
         })
     }
 
@@ -45,6 +47,7 @@ impl Cluster {
             nodes,
             keys: Vec::new(),
             signatures: None,
+            role: None,
         }
     }
 
@@ -221,6 +224,9 @@ impl Cluster {
             arguments.extend(["--kind", "block,preattestation,attestation"]);
             if let Some(mode) = self.signatures {
                 arguments.extend(["--signatures", mode]);
+            }
+            if let Some(role) = self.role {
+                arguments.extend(["--role", role]);
             }
             first.run(&arguments).await
         }))

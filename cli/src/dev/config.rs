@@ -21,10 +21,12 @@ pub struct Plan {
     pub program: PathBuf,
     /// The signer port of node 1. The other ports follow; 0 chooses free ones.
     pub signer_port: u16,
-    /// One key is generated on each of these curves.
+    /// The cluster gets a key on each of these curves, unless it already has one.
     pub curves: Vec<tezos::Curve>,
     /// The signature mode, as passed to `quorate key enroll --signatures`, or `None` for the default.
     pub signatures: Option<&'static str>,
+    /// The keys' role, as passed to `quorate key enroll --role`, or `None` for the default.
+    pub role: Option<&'static str>,
     /// The IDs of the nodes that keep their keys in a SoftHSM token.
     pub tokens: Vec<u64>,
     /// Additional settings for every `node.toml`, such as `times.heartbeat_ms = 50`.

@@ -2,12 +2,14 @@
 //! and fails if a node doesn't behave as the narration says.
 
 use std::time::Duration;
+use std::{io, thread};
 
 use client::ClientError;
 use node::exit::ExitError;
 use rustix::process::Signal;
 use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, Round, Signature};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
@@ -16,7 +18,7 @@ use super::message::consensus;
 use super::process::NodeProcess;
 use super::{RESTART_DELAY, baker};
 use crate::Result;
-use crate::ui::{Progress, Style, Text, output};
+use crate::ui::{Progress, Style, Text, output, terminal};
 
 /// A made-up chain, so that no real network accepts the demo's messages.
 const CHAIN: ChainId = ChainId(*b"qdev");
@@ -45,12 +47,20 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<u64> {
     Ok(leader)
 }
 
+/// Keeps the story on the screen until Enter is pressed.
+pub(super) async fn wait_for_reader() {
+    terminal::discard_input();
+    output::line("\nPress Enter to keep baking, and try a failover yourself.");
+
+    // Reading can't be canceled, so it gets a thread that Ctrl-C doesn't have to wait for.
+    let (sender, receiver) = oneshot::channel();
+    thread::spawn(move || sender.send(io::stdin().read_line(&mut String::new())));
+    receiver.await.ok();
+}
+
 /// Leaves a healthy cluster behind. A node keeps its refusals only in memory.
 pub(super) async fn clear_alarm(cluster: &mut Cluster, id: u64) -> Result<()> {
-    heading(&format!(
-        "6. Restart node {id} to clear its alarm about those attempts"
-    ));
-    let _progress = Progress::start(&format!("Waiting for node {id} to rejoin"));
+    let _progress = Progress::start(&format!("Restarting node {id} to clear its alarm"));
     let node = cluster.node(id)?;
     node.signal(Signal::TERM)?;
     node.wait_for_exit(STEP_TIMEOUT).await?;
@@ -70,7 +80,6 @@ pub(super) async fn clear_alarm(cluster: &mut Cluster, id: u64) -> Result<()> {
         })
         .await?;
     }
-    print_nodes(cluster);
     Ok(())
 }
 
@@ -94,8 +103,7 @@ async fn sign_on_leader(cluster: &Cluster, leader: u64, level: Level) -> Result<
     let attestation = Attestation::sign(cluster, leader, key, level).await?;
     print_signature(key, &attestation.signature);
     explain(&format!(
-        "Before signing, a quorum (two of the three nodes) stored the key's new high watermark: \
-         level {level}, round 0."
+        "Two of the three nodes first stored the high watermark: level {level}, round 0."
     ));
     Ok(attestation)
 }
@@ -190,7 +198,7 @@ async fn restart_and_verify(
     }
 
     outcome("Refused", "for every key.");
-    explain("Retrying the original requests is safe: all nodes return the same signatures.");
+    explain("Retries are safe: all nodes return the same signatures.");
     Ok(())
 }
 
@@ -198,6 +206,8 @@ async fn restart_and_verify(
 pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<()> {
     let node = cluster.get(1)?;
 
+    heading("Some of the nodes have restarted:");
+    print_nodes(cluster);
     heading("What you can do next, in another terminal:");
     suggest("Sign an attestation", &curl_command(cluster, node).await?);
     suggest("Show the cluster's status", &command_on(node, "status"));
@@ -215,29 +225,28 @@ pub(super) async fn print_experiments(cluster: &Cluster) -> Result<()> {
     // The page must stay up when the leader is killed.
     let follower = cluster.get(follower_of(leader.id()))?;
 
-    heading(
-        "The demo now bakes a level every six seconds, on a second test chain. Try these in \
-         another terminal:",
+    let program = format!(
+        "{} --config {}",
+        shell_quote(&follower.program),
+        shell_quote(follower.config())
     );
-    suggest("1. Watch the status page", &follower.ops_url());
-    suggest("   Or run", &command_on(follower, "status --watch"));
+
+    heading("The demo now bakes a level every six seconds. Try these in another terminal:");
+    suggest("1. Open the status page", &follower.ops_url());
     suggest(
         "2. Kill the leader",
         &format!("kill -9 {}", leader.pid().unwrap_or_default()),
     );
     explain(&format!(
-        "   To bring it back, just wait: the demo restarts it after {} seconds.",
+        "   The demo restarts it after {} seconds.",
         RESTART_DELAY.as_secs()
     ));
-    suggest("3. Rehearse a failure", &command_on(follower, "drill"));
-    explain("   A level can wait 2.5 seconds here, because this baker has no load balancer.");
-    explain("   In an installation, the load balancer fails over in about 0.6 seconds.");
-
-    output::line("");
+    // With the alias, the commands in Quorate's own advice work too.
     suggest(
-        "Sign an attestation yourself",
-        &curl_command(cluster, follower).await?,
+        "3. Connect your shell to the demo",
+        &format!("alias quorate={}", shell_quote(program)),
     );
+    suggest("   Then watch the cluster", "quorate status --watch");
     print_further_reading();
     Ok(())
 }

@@ -15,18 +15,22 @@ use super::process::NodeProcess;
 use super::token::{self, random_password};
 use crate::Result;
 
-/// Creates the keys unless a previous run did, and returns their public keys.
+/// Creates the keys that no previous run has, and returns all public keys.
 pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<PublicKey>> {
     let list_file = plan.dir.join("public-keys");
-    if let Ok(text) = fs::read_to_string(&list_file) {
-        return text
+    let password_file = plan.dir.join("password");
+    let mut keys = match fs::read_to_string(&list_file) {
+        Ok(text) => text
             .lines()
             .map(str::parse)
             .collect::<Result<_, _>>()
-            .map_err(ExitError::failed);
-    }
-    let password_file = plan.dir.join("password");
-    if let Some(keys) = from_key_files(nodes, &password_file) {
+            .map_err(ExitError::failed)?,
+        Err(_) => from_key_files(nodes, &password_file).unwrap_or_default(),
+    };
+
+    let mut missing = plan.curves.clone();
+    missing.retain(|curve| !keys.iter().any(|key| key.curve() == *curve));
+    if missing.is_empty() && !keys.is_empty() {
         return Ok(keys);
     }
 
@@ -38,7 +42,7 @@ pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<Pub
     let password = PasswordSource::File(password_file).read()?;
 
     let mut secrets = Vec::new();
-    for curve in &plan.curves {
+    for curve in &missing {
         let secret = SecretKey::generate(*curve).map_err(ExitError::failed)?;
         let encrypted = secret
             .encrypt(password.as_bytes())
@@ -59,10 +63,12 @@ pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<Pub
     }
 
     // Write the list last, because it tells the next run that every node has its keys.
-    let keys: Vec<PublicKey> = secrets
-        .iter()
-        .map(|(secret, _)| secret.public_key().clone())
-        .collect();
+    keys.extend(
+        secrets
+            .iter()
+            .map(|(secret, _)| secret.public_key().clone()),
+    );
+    keys.sort_by_key(|key| plan.curves.iter().position(|curve| *curve == key.curve()));
     let text: String = keys.iter().map(|key| format!("{key}\n")).collect();
     disk::write_atomically(&list_file, &[text.as_bytes()]).map_err(ExitError::failed)?;
     Ok(keys)

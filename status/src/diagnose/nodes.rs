@@ -385,7 +385,7 @@ fn no_response_fix(node: &NodeReport) -> String {
     let mut fix = String::new();
     if let Some(error) = &node.error {
         let cause = error.split(" (os error").next().unwrap_or(error);
-        fix.push_str(&format!("The last connection attempt failed: {cause}.\n"));
+        fix.push_str(&format!("Last error: {cause}.\n"));
     }
     fix.push_str("Start its machine, and run `quorate check` there. ");
     fix.push_str("If it is permanently lost, replace it by running this on a healthy node");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rules::state::KeyRole;
 use serde::{Deserialize, Serialize};
-use tezos::{Level, PublicKeyHash};
+use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::allowance;
 use crate::phrasing::duration;
@@ -70,13 +70,6 @@ impl KeyRow {
             Some(KeyRole::Companion) => "Companion key",
             None => "Key",
         };
-        let last_signed = key
-            .into_iter()
-            .flat_map(|key| &key.last_signed)
-            .map(|(kind, (level, age_s))| {
-                format!("Last {kind}: {level}, {} ago.", duration(*age_s))
-            })
-            .collect();
 
         Self {
             hash: stats.key,
@@ -92,10 +85,22 @@ impl KeyRow {
                 .by_reward()
                 .any(|(_, allowance)| allowance.is_lost),
             needs_attention,
-            last_signed,
+            last_signed: key.map(describe_last_signed).unwrap_or_default(),
             history: key.and_then(|key| LevelHistory::new(status, key)),
         }
     }
+}
+
+/// A preattestation is worth mentioning only if its attestation hasn't followed.
+fn describe_last_signed(key: &KeyFacts) -> Vec<String> {
+    let attested = key.last_signed.get(&Kind::Attestation);
+    let is_attested = |level| attested.is_some_and(|(attested, _)| attested == level);
+
+    key.last_signed
+        .iter()
+        .filter(|(kind, (level, _))| **kind != Kind::Preattestation || !is_attested(level))
+        .map(|(kind, (level, age_s))| format!("Last {kind}: {level}, {} ago.", duration(*age_s)))
+        .collect()
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]

@@ -85,5 +85,5 @@ fn the_node_without_a_quorum_is_named() {
 
 #[test]
 fn the_page_capitalizes_key_summaries() {
-    assert!(page(&Status::new(facts("healthy"))).contains("Today 9812"));
+    assert!(page(&Status::new(facts("healthy")), "noon").contains("Today 9812"));
 }

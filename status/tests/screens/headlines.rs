@@ -122,7 +122,7 @@ proptest! {
 
         let visible = history.rights[..history.missed].iter().filter(|depth| **depth < 100);
         let strip = format!("up to {HEAD}, {} missed", visible.count());
-        prop_assert!(page(&alone).contains(&strip));
+        prop_assert!(page(&alone, "noon").contains(&strip));
 
         // Neither a working key nor an unrelated problem can hide the misses.
         let mut facts = healthy(3);
@@ -390,7 +390,7 @@ fn a_refusal_on_another_chain_does_not_push_misses_off_the_strip() {
 
     let status = Status::new(facts);
     assert_no_screen_reports_health(&status);
-    assert!(page(&status).contains(&format!("up to {HEAD}, 9 missed")));
+    assert!(page(&status, "noon").contains(&format!("up to {HEAD}, 9 missed")));
 }
 
 #[test]

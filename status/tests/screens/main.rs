@@ -348,7 +348,7 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
         ("dead", facts("dead node")),
         ("bakers", facts("two bakers, one is off")),
     ] {
-        let html = page(&Status::new(facts));
+        let html = page(&Status::new(facts), "noon");
         assert!(
             html.len() < 80_000 && !html.contains("<script"),
             "{name}: {}",

@@ -128,7 +128,7 @@ fn expected_refusals_of_the_observation_period_are_hidden() {
         refuse(&mut facts, Reason::BelowFirstLevel, 30, "high watermark");
         let status = Status::new(facts);
 
-        assert_eq!(page(&status), page(&expected));
+        assert_eq!(page(&status, "noon"), page(&expected, "noon"));
         assert_eq!(status.cluster_screen(), expected.cluster_screen());
         assert_eq!(status.unsigned.len(), 1, "the JSON output still lists them");
     }
@@ -151,7 +151,7 @@ fn the_page_shows_dead_nodes_before_keys() {
         .enrolled
         .extend((1..4).map(key).map(|key| (key.hash, key)));
 
-    let html = page(&Status::new(facts));
+    let html = page(&Status::new(facts), "noon");
     let positions = [
         "ohio: unreachable",
         "</header>",
