@@ -2,7 +2,15 @@
 //! configuration file.
 //!
 //! The precedence is that of `parse_config_args` in Octez's `client_config.ml` and
-//! `main_signer.ml`. Nothing here touches the machine: the caller supplies the file.
+//! `main_signer.ml`. Nothing here touches the machine: the caller supplies the file. For each
+//! setting, the first source that is present wins:
+//!
+//! | Setting | Sources |
+//! |---|---|
+//! | Configuration file | `--config-file`, or `config` in the wallet that the other sources name |
+//! | Wallet | `base_dir` in the file, `--base-dir`, `TEZOS_CLIENT_DIR`, `~/.tezos-client` |
+//! | `octez-node` | `--endpoint`, `endpoint` in the file, the deprecated address, port and TLS settings |
+//! | Default remote signer | `--remote-signer`, the `TEZOS_SIGNER_*` variables, `remote_signer` in the file |
 
 use std::path::{Path, PathBuf};
 
