@@ -292,7 +292,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
     assert_eq!([2, 3].map(|machine| site.key_file_count(machine)), [1, 1]);
 }
 
-/// Follows `docs/setups/single-node.md`.
+/// Follows "Start with a single node" in `docs/start/planning.md`.
 #[test]
 #[ignore = "in test-rest"]
 fn an_active_baker_can_start_with_one_node() {

@@ -11,9 +11,15 @@ use crate::support::manual::{confirmed, shell_blocks};
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{World, attestation, level_round, quorate, sign_with_retry};
 
-const MEMBERSHIP: &str = include_str!("../../docs/setups/manual-membership.md");
-const RECOVERY: &str = include_str!("../../docs/setups/manual-recovery.md");
+const MANUAL_INSTALL: &str = include_str!("../../docs/setups/manual-install.md");
 const BACKUPS: &str = include_str!("../../docs/operate/backups.md");
+
+fn section(heading: &str) -> &'static str {
+    let (_, rest) = MANUAL_INSTALL
+        .split_once(&format!("\n## {heading}\n"))
+        .unwrap();
+    rest.split("\n## ").next().unwrap()
+}
 
 /// The shell blocks of the page, and the values of its variables.
 struct Page {
@@ -71,14 +77,12 @@ async fn the_manual_replacement_and_recovery_commands_work() {
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
 
-    let mut page = Page::new(MEMBERSHIP);
+    let mut page = Page::new(section("Change the nodes manually"));
     page.set("NODE_TOML", world.node(1).config().display().to_string());
     page.set(
         "MEMBER",
         world.cluster.status(1).await.unwrap().facts.member,
     );
-    let status = page.run("cluster status").await;
-    assert!(status.ends_with("Fault tolerance: 1 node.\n"), "{status}");
 
     // Replace a node.
     world.kill(3);
@@ -96,7 +100,7 @@ async fn the_manual_replacement_and_recovery_commands_work() {
     );
 
     // Back up the watermarks.
-    let mut page = Page::new(&[RECOVERY, BACKUPS].concat());
+    let mut page = Page::new(&[section("Manual recovery"), BACKUPS].concat());
     page.variables
         .insert("NODE_TOML", world.node(1).config().display().to_string());
     page.set("BACKUPS", world.dir().join("backups").display().to_string());

@@ -33,7 +33,6 @@ pub(super) enum Response {
 }
 
 /// The first matching row applies, so the two `Restart` rows are exceptions to all the others.
-/// `docs/reference/preflight-check.md` shows operators the same table, and must change with it.
 #[expect(
     clippy::match_same_arms,
     reason = "each row of the table has its own reason"

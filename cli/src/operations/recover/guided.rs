@@ -299,7 +299,7 @@ async fn prepare(
         return Err(ExitError::failed(format!(
             "{UNCHANGED} These keys need a manual recovery with `quorate cluster recover` (see \
              {}):\n{error}",
-            manual::page("manual-recovery")
+            manual::section("manual-install", "Manual recovery")
         )));
     }
 
