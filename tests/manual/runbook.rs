@@ -28,9 +28,29 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Returns the lines that list the problem codes and the alerts of each symptom. Both lines must be
-/// present, even if they say "none", and an explanation must follow.
+/// Returns the problem codes and the alerts of each symptom. Both must be present, even if they say
+/// "none", and an explanation must follow.
 fn symptoms() -> impl Iterator<Item = (&'static str, &'static str)> {
+    symptom_sections().chain(symptom_rows())
+}
+
+fn symptom_rows() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let tables = PAGE.split("| What to do |\n|---|---|---|---|\n").skip(1);
+    let rows = tables.flat_map(|table| table.lines().take_while(|line| !line.is_empty()));
+    rows.map(|row| {
+        let cells = Vec::from_iter(row.split('|').map(str::trim));
+        let ["", _symptom, codes, alerts, advice, ""] = cells[..] else {
+            panic!("not four cells: {row}");
+        };
+        assert!(
+            ![codes, alerts, advice].contains(&""),
+            "an empty cell: {row}"
+        );
+        (codes, alerts)
+    })
+}
+
+fn symptom_sections() -> impl Iterator<Item = (&'static str, &'static str)> {
     let sections = PAGE
         .split("\n### ")
         .skip(1)
