@@ -19,13 +19,45 @@ use crate::support::manual::{block_after, confirmed};
 
 const WALLET: &str = "var/tezos/.tezos-client";
 
+/// The values of the guides' placeholders, unless a test overrides them.
+const VARIABLES: &str = "ALIAS=baker ROLE=baker BAKER=octez-baker BAKER_USER=tezos \
+    WALLET=~tezos/.tezos-client SIGNER=octez-signer OLD_USER=tzsigner \
+    OLD=/var/tzsigner/.tezos-signer OLD_URL=http://127.0.0.1:6732";
+
+/// What a reader types for each placeholder in the guide to importing watermarks, including the options
+/// that its text says to add or omit.
+const PLACEHOLDERS: [(&str, &str); 7] = [
+    (
+        "OLD/secret_keys --name ALIAS",
+        r#"$OLD/secret_keys --name $ALIAS &&
+        if [ -n "$COMPANION" ]; then quorate key import --file $OLD/secret_keys --name $COMPANION_ALIAS; fi"#,
+    ),
+    ("-u USER", "-u $OLD_USER"),
+    (
+        "KEY --role baker",
+        "$KEY --role $ROLE ${COMPANION:+--companion $COMPANION}",
+    ),
+    (":WALLET", ":$WALLET"),
+    ("--old-signer OLD_URL", "${OLD_URL:+--old-signer $OLD_URL}"),
+    (
+        "--authorized-key PUBLIC_KEY",
+        "${AUTHORIZED:+--authorized-keys-file $AUTHORIZED}",
+    ),
+    (
+        "ADDRESS --key KEY",
+        "127.0.0.2 --key $KEY ${COMPANION:+--key $COMPANION}",
+    ),
+];
+
 /// Returns the first shell block that follows `marker` in the guides to moving in and back.
 fn step(marker: &str) -> &'static str {
     static PAGES: LazyLock<String> = LazyLock::new(|| {
-        confirmed(concat!(
-            include_str!("../../docs/setups/import-watermarks.md"),
-            include_str!("../../docs/operate/move-back.md")
-        ))
+        let mut moving_in = include_str!("../../docs/setups/import-watermarks.md").to_owned();
+        for (placeholder, value) in PLACEHOLDERS {
+            assert!(moving_in.contains(placeholder), "{placeholder}");
+            moving_in = moving_in.replace(placeholder, value);
+        }
+        confirmed(&(moving_in + include_str!("../../docs/operate/move-back.md")))
     });
     block_after(&PAGES, marker)
 }
@@ -46,10 +78,7 @@ fn local_entry<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey
 
 /// Follows the page until the baker is stopped, after level 502.
 fn begin_migration(host: &BakerHost, variables: &str) {
-    host.paste(&format!(
-        "{}NODE=127.0.0.2 {variables}",
-        step("Set these variables")
-    ));
+    host.paste(&format!("{VARIABLES} {variables}"));
     assert_eq!(host.attest(1), "501 old");
 
     host.paste(step("## 1. Import"));
@@ -89,7 +118,7 @@ fn finish_migration(host: &BakerHost) {
     assert!(host.attest(-10).starts_with("502 lost: 409"));
     assert_eq!(host.attest(11), "513 quorate");
 
-    let output = host.paste(step("## 5. Check"));
+    let output = host.paste("quorate status");
     assert!(output.contains("Quorate is signing"), "{output}");
     host.paste("! pgrep -a octez-signer && ! find /etc/systemd /home -path '*.wants/octez-signer*' | grep .");
 }
@@ -257,7 +286,10 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
     }
 
     // octez-signer has never held this key, so migrating back must import it.
-    host.paste(&format!("{}KEY={hash}", step("Set these variables")));
+    host.paste(&format!(
+        "{}KEY={hash} ALIAS=baker COMPANION=",
+        step("Set these variables")
+    ));
     host.paste(step("## 2. Stop the baker and the load"));
     let secret = "grep -o 'unencrypted:edsk[^\"]*' $WALLET/before-quorate-1/secret_keys";
     host.paste(&format!(

@@ -198,18 +198,18 @@ async fn every_documented_way_to_store_a_key_in_an_hsm_works() {
         "as_node softhsm2-util --init-token --free --label other --so-pin 1234 --pin $(cat $HSM/pin) &&
         sed 's/^token = .*/token = \"other\"/' /etc/quorate/node.toml >/other.toml",
     );
-    let on_other_token =
-        |marker| machine.paste(&step(marker).replace("quorate", "quorate -c /other.toml"));
 
-    let output = on_other_token("## 2. Request");
+    let output =
+        machine.paste("quorate -c /other.toml key copy request --keystore 2 >request.json");
     let fingerprint = output
         .lines()
         .find_map(|line| line.strip_prefix("fingerprint "))
         .unwrap();
-    machine.paste(&format!("FINGERPRINT={fingerprint}"));
-    machine.paste(step("## 3. Wrap"));
-    on_other_token("## 4. Store the copy");
-    machine.paste(step("## 5. Lock"));
+    machine.paste(&format!(
+        "quorate key copy send $KEY --keystore 2 --fingerprint {fingerprint} <request.json >wrapped.json &&
+        quorate -c /other.toml key copy receive $KEY --keystore 2 <wrapped.json"
+    ));
+    machine.paste(step("## 2. Lock"));
 
     // Running this step again must not wipe the token.
     machine.paste(step("## 3. Create a token"));

@@ -24,7 +24,6 @@ use crate::support::world::{World, attestation, directory, level_round};
 use recording::{MINUTE, Recording};
 
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
-const MONITORING_PAGE: &str = include_str!("../../docs/setups/prometheus.md");
 
 /// The scrapes at which each outage starts and ends, and the last one.
 const START: usize = 6;
@@ -74,7 +73,6 @@ impl Outage {
 /// An outage and the alerts that it must trigger.
 struct Case {
     outage: Outage,
-    /// For outages that page, this appears in the table in `docs/setups/prometheus.md`.
     description: &'static str,
     /// The alert that pages the operator.
     page: Option<&'static str>,
@@ -331,24 +329,24 @@ fn each_outage_fires_the_expected_alerts_promptly() {
         runs.map(|run| run.join().unwrap())
     });
 
-    let mut table = "| Outage | Alert | 15 s scrape interval | 60 s scrape interval |\n".to_owned();
-    table += "|---|---|---|---|\n";
-    for case in &OUTAGES {
-        let delays = found.each_ref().map(|found| {
+    // These are the delays that `docs/setups/prometheus.md` promises for each scrape interval.
+    for (found, usual_limit_s) in found.iter().zip([60, 120]) {
+        for case in &OUTAGES {
             let found = found.get(&job(case.outage)).cloned().unwrap_or_default();
-            check_alerts(case, &found)
-        });
-        if let (Some(page), [Some(fast), Some(slow)]) = (case.page, delays) {
-            let description = case.description;
-            writeln!(table, "| {description} | {page} | {fast} s | {slow} s |").unwrap();
+            let Some(delay_s) = check_alerts(case, &found) else {
+                continue;
+            };
+            let limit_s = match case.page {
+                Some("QuorateBakerStopped") => 310,
+                _ => usual_limit_s,
+            };
+            assert!(
+                (1..=limit_s).contains(&delay_s),
+                "{}: {delay_s} s",
+                case.description
+            );
         }
     }
-
-    println!("{table}");
-    assert!(
-        MONITORING_PAGE.contains(&table),
-        "docs/setups/prometheus.md needs this table:\n{table}"
-    );
 }
 
 /// Checks that exactly the expected alerts fired. Returns the seconds until the page, if any.
@@ -383,14 +381,6 @@ fn check_alerts(case: &Case, found: &BTreeMap<String, Firing>) -> Option<i64> {
         "{outage:?}: {firing:?}"
     );
 
-    let limit = match page {
-        Some("QuorateBakerStopped") => 360,
-        _ => 120,
-    };
-    assert!(
-        (1..=limit).contains(&firing.after),
-        "{outage:?}: {firing:?}"
-    );
     Some(firing.after)
 }
 
