@@ -178,7 +178,7 @@ impl Handler for Ops {
 }
 
 fn current_time() -> String {
-    let seconds = i64::try_from(system_clock().as_secs()).unwrap_or_default();
+    let seconds = i64::try_from(system_clock()().as_secs()).unwrap_or_default();
     let time = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
     time.format("%F %T UTC").to_string()
 }
