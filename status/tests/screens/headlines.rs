@@ -92,7 +92,7 @@ fn status_with_only(key: KeyFacts) -> Status {
 fn assert_no_screen_reports_health(status: &Status) {
     assert_ne!(status.signing.outlook, Outlook::Good, "{}", status.signing);
     for screen in [
-        page(status),
+        page(status, "noon"),
         plain_text(status, 200, false),
         status.cluster_screen(),
     ] {

@@ -8,8 +8,9 @@ use node::exit::{Exit, ExitError};
 use node::peers::invitation::{
     InvitationCode, JoinRequest, JoinResponse, Refusal, firewall_advice,
 };
+use node::peers::join_protocol;
 use node::peers::probe::fetch_fingerprint;
-use node::peers::{join_protocol, resolver};
+use node::resolver;
 use rules::names::{Address, PEERS_PORT};
 use tokio::time::timeout;
 
