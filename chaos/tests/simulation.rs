@@ -30,7 +30,7 @@ fn failures(outcome: &Outcome) -> String {
 /// Covers R1-R11, R13-R16, R18-R21, R23, R25, R30, R31 and R33. `make test-all` also runs 200
 /// seeds with `quorate-chaos sim`.
 #[test]
-fn every_theme_upholds_all_invariants() {
+fn every_theme_upholds_all_invariants_r19() {
     for theme in Theme::value_variants() {
         let schedule = Schedule {
             seed: 77,
@@ -46,7 +46,7 @@ fn every_theme_upholds_all_invariants() {
 
 #[test]
 #[ignore = "in test-rest"]
-fn every_drill_reaches_its_expected_outcome() {
+fn every_drill_reaches_its_expected_outcome_r18() {
     for seed in 1..=DRILL_COUNT {
         let schedule = Schedule {
             seed,

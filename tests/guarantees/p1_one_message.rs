@@ -157,7 +157,7 @@ async fn kill_leader_at_every_step(world: &mut World, key: &PublicKey) {
 
 /// R1. Kills nodes ten times, once all of them, while bakers send conflicting blocks.
 #[tokio::test]
-async fn killed_leaders_under_load_never_sign_two_messages() {
+async fn killed_leaders_under_load_never_sign_two_messages_r1() {
     let mut world = World::of(&CURVES).await;
     let stop = Arc::new(AtomicBool::new(false));
     let signed = Arc::new(AtomicUsize::new(0));

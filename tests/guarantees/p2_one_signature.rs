@@ -10,7 +10,7 @@ use crate::support::world::{CHAIN, CURVES, World, attestation, sign_with_retry};
 /// R14, R23. For each kind, 30 tasks send the same message to all nodes simultaneously. The checker
 /// compares the signatures.
 #[tokio::test]
-async fn thirty_simultaneous_requests_get_one_signature() {
+async fn thirty_simultaneous_requests_get_one_signature_r14() {
     let mut world = World::in_mode(&CURVES, "recorded").await;
 
     for curve in CURVES {
@@ -48,7 +48,7 @@ async fn thirty_simultaneous_requests_get_one_signature() {
 /// R14. Every node returns the released signature, even after the node that produced it has died
 /// and after all nodes have restarted.
 #[tokio::test]
-async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
+async fn a_recorded_signature_survives_a_restart_of_all_nodes_r14() {
     let mut world = World::in_mode(&CURVES, "recorded").await;
     let level_round = world.next_level_round();
     let mut released = Vec::new();

@@ -80,7 +80,7 @@ async fn an_earlier_message_is_refused_after_a_later_one() {
 
 /// R25. The command is committed before it returns, so every node refuses, even after a restart.
 #[tokio::test]
-async fn a_disabled_key_signs_nothing_new_after_a_restart() {
+async fn a_disabled_key_signs_nothing_new_after_a_restart_r25() {
     let mut world = World::in_mode(&[Curve::Ed25519, Curve::P256], "recorded").await;
     let key = world.key(Curve::Ed25519);
     let other = world.key(Curve::P256);
@@ -139,7 +139,7 @@ async fn a_disabled_key_signs_nothing_new_after_a_restart() {
 /// R23. The baker disconnects a little later each time. If the node has read the request by then,
 /// it signs the message and refuses a conflicting one. Otherwise, it may never process the request.
 #[tokio::test]
-async fn a_request_continues_after_the_baker_disconnects() {
+async fn a_request_continues_after_the_baker_disconnects_r23() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
 

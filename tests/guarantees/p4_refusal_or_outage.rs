@@ -406,7 +406,7 @@ fn authenticated_client(world: &World, secret: SecretKey) -> Client {
 /// R15. Without a quorum, a node signs nothing and returns 502 within the deadline, never 409.
 /// Read requests still work.
 #[tokio::test]
-async fn one_node_alone_signs_nothing_and_returns_502() {
+async fn one_node_alone_signs_nothing_and_returns_502_r19() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let decided = world.next_level_round();

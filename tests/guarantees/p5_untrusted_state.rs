@@ -120,7 +120,7 @@ fn assert_second_process_fails(world: &World, id: u64) {
 
 /// R8. A bit in the write-ahead log was flipped.
 #[tokio::test]
-async fn a_node_with_a_damaged_log_exits_65_and_names_the_file() {
+async fn a_node_with_a_damaged_log_exits_65_and_names_the_file_r8() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     for _ in 0..20 {
@@ -170,7 +170,7 @@ fn largest_log(directory: &Path) -> PathBuf {
 /// its disk. If nodes did not check the identity of their disks, the remaining two would elect a
 /// leader and sign a second message for the same level and round.
 #[tokio::test]
-async fn a_wiped_node_cannot_change_a_decision() {
+async fn a_wiped_node_cannot_change_a_decision_r10() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let followers = world.followers().await;
@@ -218,7 +218,7 @@ async fn a_wiped_node_cannot_change_a_decision() {
 
 /// R11. A node starts with an older copy of its data directory. Its peers notice that.
 #[tokio::test]
-async fn peers_reject_a_restored_data_directory() {
+async fn peers_reject_a_restored_data_directory_r11() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let followers = world.followers().await;

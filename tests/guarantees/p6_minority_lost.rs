@@ -201,7 +201,7 @@ async fn all_nodes_keep_their_watermarks_after_a_kill() {
 /// R33. Restarts one node after the other while a baker sends requests. The client uses another
 /// node only after a broken connection or a 502.
 #[tokio::test]
-async fn rolling_restart_loses_no_request() {
+async fn rolling_restart_loses_no_request_r33() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let stop = Arc::new(AtomicBool::new(false));

@@ -72,7 +72,7 @@ impl Page {
 }
 
 #[tokio::test]
-async fn the_manual_replacement_and_recovery_commands_work() {
+async fn the_manual_replacement_and_recovery_commands_work_r39() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");

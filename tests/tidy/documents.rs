@@ -35,29 +35,46 @@ fn every_test_and_scenario_in_the_docs_exists() {
     }
 }
 
-/// A requirement without a test must say "none" and give a reason.
+/// Returns the number of every requirement that ends a function's name, as `_r8` does.
+fn tested_requirements() -> BTreeSet<usize> {
+    sources(&root())
+        .split("fn ")
+        .filter_map(|rest| {
+            let (name, _) = rest.split_once('(')?;
+            let (_, number) = name.rsplit_once("_r")?;
+            number.parse().ok()
+        })
+        .collect()
+}
+
+/// The gaps of a requirement without a test must begin with "No test, because".
 #[test]
 fn every_requirement_has_a_test_or_a_reason() {
     let text = fs::read_to_string(root().join("docs/dev/requirements.md")).unwrap();
+    let mut tested = tested_requirements();
 
     let mut number = 0;
     for line in text.lines().filter(|line| line.starts_with("| R")) {
         number += 1;
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        let [_, name, requirement, covered, missing, _] = cells.as_slice() else {
-            panic!("not four cells: {line}");
+        let [_, name, requirement, gaps, _] = cells.as_slice() else {
+            panic!("not three cells: {line}");
         };
 
         assert_eq!(*name, format!("R{number}"));
         assert!(!requirement.is_empty());
-        let tested = between(covered, '`').any(is_test) || covered.contains("README");
-        assert!(
-            tested || (*covered == "none" && !missing.is_empty()),
-            "{line}"
+        assert_ne!(
+            tested.remove(&number),
+            gaps.starts_with("No test, because "),
+            "{name} needs either a test whose name ends in _r{number}, or a reason: {line}"
         );
     }
 
     assert_eq!(number, 56);
+    assert!(
+        tested.is_empty(),
+        "tests name these requirements, which do not exist: {tested:?}"
+    );
 }
 
 fn has_heading(page: &Path, anchor: &str) -> bool {

@@ -276,7 +276,7 @@ async fn a_hung_request_does_not_block_its_connection() {
 }
 
 #[tokio::test]
-async fn an_unsupported_message_format_gets_a_clear_error() {
+async fn an_unsupported_message_format_gets_a_clear_error_r26() {
     let port = start_port().await;
     let mut tls = port.connect(Arc::new(port.config_for(2))).await;
     let text = raw_request(&mut tls, 2).await;

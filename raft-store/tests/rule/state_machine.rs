@@ -146,7 +146,7 @@ proptest! {
 
     /// Covers R2 and R34.
     #[test]
-    fn every_replica_has_the_state_that_follows_from_the_log(
+    fn every_replica_has_the_state_that_follows_from_the_log_r26(
         steps in prop::collection::vec((step(), disruption()), 1..60),
     ) {
         check_against_model(steps);

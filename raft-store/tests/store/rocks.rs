@@ -282,7 +282,7 @@ async fn a_log_reports_only_durable_committed_entries() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_never_replaced_by_an_older_one() {
+async fn a_snapshot_is_never_replaced_by_an_older_one_r2() {
     let test_dir = populated_store().await;
     let log = test_dir.open().unwrap();
     log.publish_snapshot(&meta(1, 8), b"newer").unwrap();

@@ -32,7 +32,7 @@ proptest! {
 
     /// R1, R2, R14, R25, R35, P1, P2.
     #[test]
-    fn no_history_signs_two_messages_at_a_level_and_round(
+    fn no_history_signs_two_messages_at_a_level_and_round_r1(
         mode in signature_mode(), chains in chains(), steps in prop::collection::vec(step(), 1..80),
     ) {
         let policy = Policy { signatures: mode, chains, ..enrollment().policy };

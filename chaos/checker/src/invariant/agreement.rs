@@ -1,5 +1,5 @@
 //! I12: a log entry has the same content on every disk, and sets the same high watermark on every
-//! node that applies it (R37).
+//! node that applies it (R26, R37).
 //!
 //! Raft would lose this property if, for example, a leader resumed its term after a restart and
 //! reused an index.

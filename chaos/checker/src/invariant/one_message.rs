@@ -1,4 +1,4 @@
-//! I1: at most one message is signed per key, chain, message type, level and round (R1).
+//! I1: at most one message is signed per key, chain, message type, level and round (R1, R4).
 //!
 //! This is the check for double signing. A signature counts as soon as a keystore produces it, even
 //! if no baker ever receives it.

@@ -262,7 +262,7 @@ fn leadership_follows_the_requested_keys_r30() {
 }
 
 #[test]
-fn a_slow_leader_steps_down_only_for_a_clearly_faster_node() {
+fn a_slow_leader_steps_down_only_for_a_clearly_faster_node_r18() {
     let audit_stalled = Situation {
         apply_delay: Duration::from_secs(3),
         ..devices()

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_needs_every_voter() {
+    fn a_format_needs_every_voter_r34() {
         let check = |format, voters: [Option<&[u16]>; 3]| {
             check_reports(format, &(1..).map(NodeId).zip(voters).collect())
         };

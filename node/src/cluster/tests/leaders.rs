@@ -27,7 +27,7 @@ fn can_sign(world: &World, has_key: bool) -> Capabilities {
 /// The leader commits the command, but the follower must show its result too: the operator's next
 /// command needs the new generation.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_is_applied_on_the_node_that_proposed_it() {
+async fn a_command_is_applied_on_the_node_that_proposed_it_r26() {
     let world = World::enrolled().await;
     let leader = world.leader().await;
     let (_, follower) = world.nodes.iter().find(|(id, _)| **id != leader).unwrap();
@@ -230,7 +230,7 @@ async fn a_leader_that_loses_its_key_again_transfers_again() {
 
 /// The only node that can sign was stopped while the others granted levels (R30).
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_node_with_the_key_leads_once_it_caught_up() {
+async fn the_only_node_with_the_key_leads_once_it_caught_up_r30() {
     let mut world = World::enrolled().await;
     let first = world.leader().await;
     let key_holder = *world.nodes.keys().find(|id| **id != first).unwrap();
@@ -255,7 +255,7 @@ async fn the_only_node_with_the_key_leads_once_it_caught_up() {
 
 /// If two nodes lack different keys, neither is the better leader (R30).
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_lack_different_keys_do_not_alternate() {
+async fn nodes_that_lack_different_keys_do_not_alternate_r30() {
     let world = World::enrolled().await;
     let first = world.leader().await;
     let [second, third] = world.peers_of(first);

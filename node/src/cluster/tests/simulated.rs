@@ -167,7 +167,7 @@ fn simulated_nodes_survive_a_dead_leader_deterministically() {
 
 /// A leader whose HSM hangs needs to know right away which other nodes can sign (R30).
 #[tokio::test(start_paused = true)]
-async fn capability_changes_reach_peers_immediately() {
+async fn capability_changes_reach_peers_immediately_r30() {
     let world = Arc::new(World::default());
     let nodes = bootstrapped(&world).await;
     let heartbeat = Times::default().heartbeat;
@@ -195,7 +195,7 @@ async fn capability_changes_reach_peers_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_stops_the_node_with_the_io_exit_code() {
+async fn a_full_disk_stops_the_node_with_the_io_exit_code_r17() {
     let world = Arc::new(World::default());
     let disk = MemoryDisk::new();
     disk.create_node(node_key(NodeId(1)), ClusterState::None)

@@ -345,7 +345,7 @@ async fn a_rejected_method_does_not_run_the_route() {
 }
 
 #[tokio::test]
-async fn the_health_port_is_read_only() {
+async fn the_health_port_is_read_only_r44() {
     let probe = probe(follower()).await;
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "PATCH"] {
         for path in [

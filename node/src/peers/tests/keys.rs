@@ -27,7 +27,7 @@ async fn a_node_without_a_cluster_refuses_every_key() {
 }
 
 #[tokio::test]
-async fn a_server_with_another_key_is_refused() {
+async fn a_server_with_another_key_is_refused_r10() {
     let port = start_port().await;
     let old = NodeKey::generate().unwrap().fingerprint();
     let client = port.client(&port.nodes[&2], 1, old);
@@ -67,7 +67,7 @@ impl ResolvesClientCert for NoKey {
 }
 
 #[tokio::test]
-async fn a_client_without_a_key_is_refused() {
+async fn a_client_without_a_key_is_refused_r22() {
     let port = start_port().await;
     let mut config = port.config_for(2);
     config.client_auth_cert_resolver = Arc::new(NoKey { offer: true });

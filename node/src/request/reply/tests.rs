@@ -68,7 +68,7 @@ fn refused(refusal: Refusal) -> Reply {
 }
 
 #[tokio::test]
-async fn every_refusal_and_failure_has_its_status_and_reason() {
+async fn every_refusal_and_failure_has_its_status_and_reason_r43() {
     for (reply, status, reason) in rows() {
         let response = reply.to_http();
         assert_eq!(response.status(), status, "{reason}");

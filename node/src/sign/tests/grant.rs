@@ -111,7 +111,7 @@ async fn a_grant_owns_its_message_and_yields_one_signature() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_granted_message_is_granted_again() {
+async fn only_the_granted_message_is_granted_again_r4() {
     let (world, secret) = start(3, Curve::Ed25519, SignatureMode::Deterministic).await;
     let leader = world.leader().await;
     let replica = world.nodes[&leader].path.replica();
