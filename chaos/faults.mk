@@ -15,6 +15,7 @@ COUNT ?= 200
 SEEDS ?= 100
 FOR ?= 1h
 # `make chaos` writes this page up to the heading of the soak test, and `make chaos-long SOAK=yes` writes the rest.
+# The figures that the page leaves out are in $(CHAOS_OUT)/report.md.
 RELIABILITY := docs/dev/reliability.md
 SOAK_SECTION := /^\#\# Soak test$$/,$$
 

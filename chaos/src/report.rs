@@ -1,14 +1,19 @@
-//! Renders the results as Markdown, which `make chaos` copies to `docs/dev/reliability.md`.
+//! Renders the results as Markdown: a full report, and the shorter page that `make chaos` copies to
+//! `docs/dev/reliability.md`.
 
 use std::collections::BTreeMap;
 
 use crate::results::{Results, ScenarioOutcome, ScenarioResult, Summary, ViolationRecord};
 
-const INTRODUCTION: &str = "\
-`make chaos` generates this report. [Fault injection](fault-injection.md) explains the method, the
+const PAGE_INTRODUCTION: &str = "\
+`make chaos` generates this page. [Fault injection](fault-injection.md) explains the method, the
 invariants and what the tests can't show. The tests run a debug build on a busy machine, so see
-[Benchmarks](benchmarks.md) for representative latency and failover times. History hashes, coverage
-and the result for each mutant are in `target/chaos`.";
+[Benchmarks](benchmarks.md) for representative latency and failover times. Each scenario's figures
+and the simulator's seeds are in `target/chaos/report.md`.";
+
+const FULL_INTRODUCTION: &str = "\
+`docs/dev/fault-injection.md` explains the method, the invariants and what the tests can't show.
+History hashes, coverage and the result for each mutant are in the results files.";
 
 const SCENARIOS: &str = "\
 Each scenario runs three nodes on disks that can lose unsynced writes, while two bakers send
@@ -24,24 +29,43 @@ conflicting requests. Refusals and failures are therefore expected.
 /// How many violations of one run are listed. `quorate-chaos check` lists all.
 const VIOLATIONS_MAX: usize = 5;
 
-/// Renders the report, omitting sections that have no results.
-pub fn of(results: &Results) -> String {
-    let summary = Summary::of(results);
-    let sentences = summary.sentences.iter().map(|text| format!("- {text}"));
-
+/// Renders the report with all of its figures.
+pub fn full(results: &Results) -> String {
     let sections = [
         ("Failures", failures(results)),
         ("Scenarios with real nodes", scenarios(&results.scenarios)),
         ("Failover under load", gaps(&results.scenarios)),
         ("Simulation", simulations(results)),
-        ("Test environment", machine(results)),
+        ("Test environment", environment(results)),
+        ("Disk and network latency", latencies(results)),
     ];
+    render(results, FULL_INTRODUCTION, sections)
+}
+
+/// Renders the page for the manual, which has the summary, any failures and each scenario's result.
+pub fn page(results: &Results) -> String {
+    let sections = [
+        ("Failures", failures(results)),
+        ("Scenarios with real nodes", outcomes(&results.scenarios)),
+        ("Test environment", environment(results)),
+    ];
+    render(results, PAGE_INTRODUCTION, sections)
+}
+
+/// Renders the summary and the sections, omitting those that have no results.
+fn render(
+    results: &Results,
+    introduction: &str,
+    sections: impl IntoIterator<Item = (&'static str, Option<String>)>,
+) -> String {
+    let summary = Summary::of(results);
+    let sentences = summary.sentences.iter().map(|text| format!("- {text}"));
     let sections = sections
         .into_iter()
         .filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
 
     format!(
-        "# Reliability report\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
+        "# Reliability report\n\n**{}**\n\n{}\n\n{introduction}\n{}",
         summary.headline,
         sentences.collect::<Vec<_>>().join("\n"),
         sections.collect::<String>()
@@ -95,20 +119,33 @@ fn list_violations(violations: &[ViolationRecord]) -> String {
     descriptions.join("; ")
 }
 
+const fn describe(outcome: &ScenarioOutcome) -> &'static str {
+    match outcome {
+        ScenarioOutcome::Held => "passed",
+        ScenarioOutcome::FoundAsExpected(_) => "expected violation",
+        ScenarioOutcome::Broken => "**violation**",
+        ScenarioOutcome::Failed(_) => "**failed to run**",
+        ScenarioOutcome::Skipped(_) => "skipped",
+    }
+}
+
+fn outcomes(scenarios: &[ScenarioResult]) -> Option<String> {
+    let rows = scenarios.iter().map(|scenario| {
+        [
+            scenario.name.clone(),
+            describe(&scenario.outcome).to_owned(),
+        ]
+    });
+    table(["Scenario", "Result"], rows)
+}
+
 fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
     let rows = scenarios.iter().map(|scenario| {
         let figures = &scenario.figures;
-        let outcome = match &scenario.outcome {
-            ScenarioOutcome::Held => "passed",
-            ScenarioOutcome::FoundAsExpected(_) => "expected violation",
-            ScenarioOutcome::Broken => "**violation**",
-            ScenarioOutcome::Failed(_) => "**failed to run**",
-            ScenarioOutcome::Skipped(_) => "skipped",
-        };
         [
             scenario.name.clone(),
             figures.faults.len().to_string(),
-            outcome.to_owned(),
+            describe(&scenario.outcome).to_owned(),
             figures.signed.to_string(),
             figures.refused.to_string(),
             figures.failed.to_string(),
@@ -171,21 +208,13 @@ fn simulations(results: &Results) -> Option<String> {
     table(["Command", "Schedules", "Failed"], ranges)
 }
 
-fn machine(results: &Results) -> Option<String> {
+fn environment(results: &Results) -> Option<String> {
     let origin = results.origins.last()?;
     let versions = &origin.versions;
     let machine = &origin.machine;
 
-    let rows = results.measured.iter().map(|measured| {
-        [
-            measured.what.clone(),
-            format!("{} us", measured.p50_us),
-            format!("{} us", measured.p99_us),
-        ]
-    });
-
-    let text = format!(
-        "{}, Quorate {} at commit {},\nopenraft {}, rocksdb {}.\n{} on {}, {} cores.\n\n{}",
+    Some(format!(
+        "{}, Quorate {} at commit {},\nopenraft {}, rocksdb {}.\n{} on {}, {} cores.",
         origin.date(),
         versions.quorate,
         origin.commit.as_deref().unwrap_or("unknown"),
@@ -194,13 +223,21 @@ fn machine(results: &Results) -> Option<String> {
         machine.kernel,
         machine.architecture,
         machine.cores,
-        table(
-            ["Measured under test load", "Median", "99th percentile"],
-            rows
-        )
-        .unwrap_or_default()
-    );
-    Some(text.trim_end().to_owned())
+    ))
+}
+
+fn latencies(results: &Results) -> Option<String> {
+    let rows = results.measured.iter().map(|measured| {
+        [
+            measured.what.clone(),
+            format!("{} us", measured.p50_us),
+            format!("{} us", measured.p99_us),
+        ]
+    });
+    table(
+        ["Measured under test load", "Median", "99th percentile"],
+        rows,
+    )
 }
 
 /// Returns a table, unless it has no rows.
@@ -234,7 +271,7 @@ mod tests {
     use super::*;
     use crate::results::{Figures, GapAfter, KILL_LEADER};
 
-    fn report(outcome: ScenarioOutcome, invariant: &str) -> String {
+    fn results(outcome: ScenarioOutcome, invariant: &str) -> Results {
         let gap = |ms| GapAfter {
             fault: KILL_LEADER.to_owned(),
             ms,
@@ -262,10 +299,10 @@ mod tests {
             history: None,
         };
 
-        of(&Results {
+        Results {
             scenarios: vec![scenario],
             ..Results::default()
-        })
+        }
     }
 
     #[test]
@@ -291,14 +328,14 @@ mod tests {
                 "Nothing was tested",
             ),
         ] {
-            let report = report(outcome, invariant);
+            let report = page(&results(outcome, invariant));
             assert!(report.contains(&format!("\n**{headline}")), "{report}");
         }
     }
 
     #[test]
     fn failure_is_reported_with_reason_figures_and_command() {
-        let report = report(ScenarioOutcome::Broken, "I1");
+        let report = full(&results(ScenarioOutcome::Broken, "I1"));
 
         for row in [
             "| power cut | I1 at 7 ms: a \\| b c | `again` |",
@@ -308,5 +345,15 @@ mod tests {
             assert!(report.contains(row), "{row} is not in {report}");
         }
         assert!(!report.contains("## Simulation"), "{report}");
+    }
+
+    #[test]
+    fn page_lists_failures_and_results_without_figures() {
+        let report = page(&results(ScenarioOutcome::Broken, "I1"));
+
+        let failure = "| power cut | I1 at 7 ms: a \\| b c | `again` |";
+        assert!(report.contains(failure), "{report}");
+        let last_table = "| Scenario | Result |\n|---|---|\n| power cut | **violation** |\n";
+        assert!(report.ends_with(last_table), "{report}");
     }
 }

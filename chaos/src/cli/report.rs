@@ -1,4 +1,4 @@
-//! `quorate-chaos report`: combines results files into a Markdown report.
+//! `quorate-chaos report`: combines results files into a full report and a page for the manual.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,9 +14,12 @@ pub(super) struct Args {
     /// Results files from `sim`, `run`, `long` or `make chaos-mutants`
     #[arg(required = true)]
     results: Vec<PathBuf>,
-    /// Where to write the report [default: `reliability.md` in the results directory]
+    /// Where to write the full report [default: `report.md` in the results directory]
     #[arg(long)]
     out: Option<PathBuf>,
+    /// Where to write the page for the manual [default: `reliability.md` in the results directory]
+    #[arg(long)]
+    page: Option<PathBuf>,
     /// Also write the combined results to this JSON file
     #[arg(long)]
     merged: Option<PathBuf>,
@@ -24,8 +27,8 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> ExitCode {
     match write(args) {
-        Ok((page, grade)) => {
-            screen::line(&format!("report: {}", page.display()));
+        Ok((out, grade)) => {
+            screen::line(&format!("report: {}", out.display()));
             match grade {
                 Grade::Held | Grade::Partly => ExitCode::SUCCESS,
                 Grade::NotShown | Grade::Broken => ExitCode::FAILURE,
@@ -47,8 +50,14 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
     let out = args
         .out
         .clone()
+        .unwrap_or_else(|| results_dir().join("report.md"));
+    write_page(&out, &report::full(&results))?;
+
+    let page = args
+        .page
+        .clone()
         .unwrap_or_else(|| results_dir().join("reliability.md"));
-    write_page(&out, &report::of(&results))?;
+    write_page(&page, &report::page(&results))?;
 
     let summary = Summary::of(&results);
     screen::line(&summary.headline);
