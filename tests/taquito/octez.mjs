@@ -1,4 +1,4 @@
-// Writes the bytes that taquito has no code for, from the encodings of Octez (docs/dev/messages.md).
+// Writes the bytes that taquito has no code for, from the encodings of Octez (see tezos/src/message/).
 // The input is the JSON of an octez-node. All bytes are hexadecimal text.
 
 import utils from '@taquito/utils';

@@ -1,9 +1,11 @@
 //! Decodes the messages that a baker asks to have signed.
 //!
-//! The layouts follow `block_header_repr.ml`, `operation_repr.ml` and `fitness_repr.ml` in the
-//! Octez protocols listed in [`PROTOCOLS`]. Decoding is deliberately strict, because a signer that
-//! misreads a level can double sign. The exception is a block's protocol data, on which no decision
-//! depends.
+//! The layouts are those of the Octez protocols listed in [`PROTOCOLS`], and `docs/dev/messages.md`
+//! names their sources. Decoding is deliberately strict, because a signer that misreads a level can
+//! double sign. The exception is a block's protocol data, on which no decision depends.
+//!
+//! Fixed-width integers are big-endian. Levels and rounds are signed 32-bit integers and must not
+//! be negative.
 
 mod block;
 mod consensus_operation;

@@ -2,7 +2,23 @@
 //!
 //! In a keystore, a key's newest share is `<hash>.share`, and older ones are
 //! `<hash>.old-<number>.share`. The files are JSON, and all fields are public except `secret`,
-//! which is encrypted or sealed. `docs/dev/threshold-protocol.md` specifies the format.
+//! which is encrypted or sealed.
+//!
+//! | Field | Contents |
+//! |---|---|
+//! | `format` | 2, or 1 if the file has no `split` field |
+//! | `id` | The split's ID: a BLAKE2b-256 hash of a label containing t and n, the coefficients and the holders |
+//! | `coefficients` | The t commitments, encoded as public keys. The first is the key's own public key |
+//! | `holders`, `holder` | The node IDs of all shareholders, and of this share's holder |
+//! | `possession` | The proof of possession |
+//! | `split` | The split's `number` and `id`, and the full key's `signature` of `Quorate: split NUMBER is ID.` |
+//! | `secret` | f(holder) in Octez's `encrypted:` format, or an object like the one in a sealed file |
+//!
+//! `quorate key split` writes one file per node and key, encrypted with a random 80-bit password
+//! for each node. On import, the node re-encrypts the share with its own password.
+//!
+//! The format doesn't identify the dealer, so distributed key generation or online resharing could
+//! produce the same files in the future.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -7,6 +7,20 @@
 //! A key's policy, which is replicated, also lists authorized keys. A split is *retired* once it
 //! has been deleted or superseded.
 //!
+//! The file determines three things:
+//!
+//! - **The newest split.** Each key's highest signed split number spreads through peer status
+//!   messages and backups. A node refuses a share with a lower number, or one that it has
+//!   previously deleted.
+//! - **Which keys are threshold keys.** A signed split number marks an enrolled key as a threshold
+//!   key permanently. Without one, a member's report counts only while that member is in the
+//!   cluster.
+//! - **The trusted authorized keys.** Only `key trust`, `key import` and the `bakers` setting can
+//!   add one.
+//!
+//! A node revokes an authorized key when the policy drops it and lists another key that the node
+//! trusts. It also revokes one that belongs to a different baker (see `revocable_for`).
+//!
 //! **Invariant:** information from other nodes can only revoke trust. Only the operator of this
 //! host can grant it.
 //!

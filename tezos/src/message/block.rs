@@ -4,6 +4,34 @@
 //! Those are read and cross-checked in full, so that an unknown layout is refused rather than
 //! misread. The protocol data after them is opaque, so that a new protocol can change it. The
 //! message's digest still covers it, so only one block can be signed for each level and round.
+//!
+//! # Layout
+//!
+//! In protocol 025, a block message is 198, 202, 230 or 234 bytes long, depending on whether it
+//! includes a locked round and a seed nonce hash. Where two offsets appear, the second applies with
+//! a locked round. Sizes such as 4+4 are a length prefix followed by the value.
+//!
+//! | Offset | Size | Field | Validation |
+//! |---|---|---|---|
+//! | 1 | 4 | Chain ID | Allowed by the policy |
+//! | 5 | 4 | Level | |
+//! | 9 | 1 | Protocol level | |
+//! | 10 | 32 | Predecessor | |
+//! | 42 | 8 | Timestamp in seconds | |
+//! | 50 | 1 | Validation passes | |
+//! | 51 | 32 | Operations hash | |
+//! | 83 | 4 | Fitness length | 33, or 37 with a locked round |
+//! | 87 | 4+1 | Fitness version | 2 |
+//! | 92 | 4+4 | Fitness level | Equal to the level |
+//! | 100 | 4 (+4) | Locked round (optional) | Less than the round |
+//! | 104/108 | 4+4 | -1 minus the predecessor's round | Negative |
+//! | 112/116 | 4+4 | **Round** | Compared with the watermark |
+//! | 120/124 | 32 | Context hash | |
+//! | 152/156 | The rest | Protocol data | At most 4,096 bytes |
+//!
+//! The protocol data currently holds the payload hash and round, the proof-of-work nonce, an
+//! optional seed nonce hash and the per-block votes. The watermark can't use the payload round,
+//! because a block that re-proposes an earlier payload keeps that payload's lower round.
 
 use super::DecodeError;
 use super::header::{Header, Kind};

@@ -3,6 +3,23 @@
 //! There are two layouts. Keys from tz1 to tz3 sign a committee slot, while tz4 keys omit it so
 //! that their signatures can be aggregated. The slot shifts the level and round by two bytes, so we
 //! accept only the layout that matches the key's curve.
+//!
+//! The operation tag at offset 37 must match both the magic byte and the key's curve.
+//!
+//! | Tag | Message | Keys | Level offset | Round offset | Length |
+//! |---|---|---|---|---|---|
+//! | 20 | Preattestation | tz1, tz2, tz3 | 40 | 44 | 80 |
+//! | 21 | Attestation | tz1, tz2, tz3 | 40 | 44 | 80 |
+//! | 23 | Attestation with DAL content | tz1, tz2, tz3 | 40 | 44 | 81 or more |
+//! | 40 | Preattestation, BLS mode | tz4 | 38 | 42 | 78 |
+//! | 41 | Attestation, BLS mode | tz4 | 38 | 42 | 78 |
+//!
+//! tz4 keys use BLS mode when the protocol constant `aggregate_attestation` is enabled, as it is in
+//! protocols 023 to 025. A network that disabled it would send tags 20, 21 and 23 to tz4 keys, and
+//! Quorate would refuse them. A companion key signs exactly the same bytes as its consensus key.
+//!
+//! The DAL bitset must have its shortest encoding, because any other would turn the same
+//! attestation into a second message.
 
 use super::DecodeError;
 use super::header::{Header, Kind};

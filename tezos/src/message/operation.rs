@@ -1,4 +1,8 @@
 //! Decodes messages that contain generic operations, such as transfers and ballots.
+//!
+//! The magic byte is followed by a 32-byte branch, and then by operations up to the end of the
+//! message. Only manager operations can be batched. `content` has the tags and layouts of the
+//! operations, and names those that Quorate refuses.
 
 use super::DecodeError;
 use super::content::Content;

@@ -1,4 +1,15 @@
 //! Decoded messages, and the choice of a decoder by magic byte.
+//!
+//! | Byte | Message | Supported |
+//! |---|---|---|
+//! | `0x01`, `0x02` | Emmy consensus messages (protocol 011 and earlier) | No |
+//! | `0x03` | Generic operation | Yes |
+//! | `0x04` | Request authentication | No |
+//! | `0x05` | Packed Micheline | No |
+//! | `0x11` | Tenderbake block | Yes |
+//! | `0x12` | Preattestation | Yes |
+//! | `0x13` | Attestation, with or without DAL content | Yes |
+//! | Any other | Unknown | No |
 
 use super::header::{Header, Kind};
 use super::reader::Reader;

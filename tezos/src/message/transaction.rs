@@ -1,4 +1,7 @@
 //! Decodes transactions, and distinguishes staking from transfers and contract calls.
+//!
+//! An entrypoint that has its own tag must be encoded with that tag. The arguments of a contract
+//! call aren't decoded.
 
 use super::natural;
 use super::reader::Reader;

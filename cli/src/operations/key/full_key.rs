@@ -1,6 +1,10 @@
 //! The offline file that holds the full key behind a threshold key, and counts its splits.
 //!
 //! Only `quorate key split` reads this format, so the file can't be imported on a node by mistake.
+//!
+//! The file is JSON, with `whole_key_format` set to 1 and a `splits` counter. Each key's `locked`
+//! field uses Octez's `encrypted:` format. The password is prefixed with `whole key:` so that no
+//! other command can open the key by mistake.
 
 use std::fs;
 use std::path::Path;
