@@ -10,6 +10,17 @@
 //! **Invariant:** every signature and public key is verified against the requested key before it's
 //! returned.
 //!
+//! # Setup
+//!
+//! Add the crate to your `Cargo.toml`, using the URL of Quorate's repository. It re-exports the
+//! types for keys and signatures as `client::tezos`.
+//!
+//! ```toml
+//! client = { git = "https://..." }
+//! ```
+//!
+//! If your nodes use HTTPS, set [`Options::trusted_certificates`].
+//!
 //! # Example
 //!
 //! The program below, `examples/sign.rs`, reads a message as raw bytes and requests a signature. A
@@ -32,7 +43,8 @@
 //! ```
 //!
 //! After [`ClientError::AllNodesFailed`], you can't tell whether the message was signed, so retry
-//! with the same bytes.
+//! with the same bytes. Quorate returns the same signature for a repeated block, preattestation or
+//! attestation, as long as the key hasn't moved on to a later level or round.
 
 #![warn(missing_docs, clippy::missing_errors_doc)]
 
@@ -47,8 +59,3 @@ pub use error::ClientError;
 pub use signer::{Authorized, Client, Options};
 /// The keys and signatures in the client's API.
 pub use tezos;
-
-// Compiles the example in the manual as a doctest.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/dev/client.md")]
-struct ManualPage;

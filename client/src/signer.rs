@@ -53,6 +53,27 @@ pub enum Authorized {
 }
 
 /// A client for a single remote signer, or for the nodes of one cluster.
+///
+/// Create it with an authorized key and the addresses of your nodes, fetch the public key, and sign:
+///
+/// ```
+/// use std::error::Error;
+///
+/// use client::tezos::{SecretKey, Signature};
+/// use client::{Client, Options};
+///
+/// async fn sign(authorized_key: &str, message: &[u8]) -> Result<Signature, Box<dyn Error>> {
+///     let nodes = vec!["http://10.0.0.1:6732".parse()?, "http://10.0.0.2:6732".parse()?];
+///     let options = Options {
+///         authentication: Some(SecretKey::parse(authorized_key)?),
+///         ..Options::default()
+///     };
+///     let client = Client::new(nodes, options)?;
+///
+///     let key = client.public_key(&"tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse()?).await?;
+///     Ok(client.sign(&key, message).await?)
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Client {
     nodes: Failover,

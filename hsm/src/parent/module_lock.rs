@@ -10,6 +10,10 @@
 //! ceremony then finds the key unprotected, destroys it and fails.
 //!
 //! Safety doesn't depend on this lock, so a process that can't acquire it continues without it.
+//!
+//! A node that is reconnecting lists the keys without this lock, because waiting would delay its
+//! signatures. With SoftHSM, that can make the ceremony fail, in which case the operator runs the
+//! command again.
 
 use std::fs::{File, TryLockError};
 use std::sync::Arc;

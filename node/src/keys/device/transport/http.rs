@@ -28,6 +28,8 @@ pub(super) async fn sign(
 }
 
 /// Checks a key by signing a `failing_noop`, an operation that no block can include.
+///
+/// If the signer's policy forbids that operation, the check never reaches its vault.
 pub(super) async fn check(signer: &SignerAddress, key: &PublicKey) -> Result<(), UpstreamError> {
     let branch = [0; 32];
     let noop = [
