@@ -4,7 +4,7 @@
 //! latest signature. A cluster that sees a newer signature than its own disables the key, and a
 //! cluster that hasn't signed yet defers to the other one. A [lost cluster](rules::lost_cluster) is
 //! *fenced*: ordered to shut down permanently. [`rule`] contains the complete decision table, and
-//! `docs/dev/membership.md` explains the design.
+//! `docs/dev/membership.md` explains what counts as proof, and what this can't prevent.
 //!
 //! This file caches the announcements that the node has received. Every node also relays them in
 //! its hellos, so that the leader can evaluate them against its own state before each grant.

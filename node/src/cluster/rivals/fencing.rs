@@ -1,6 +1,13 @@
 //! Carries out a fencing order: shuts this node down permanently, because another cluster has taken
 //! over its keys through recovery.
 //!
+//! The node marks its data directory as removed, stops Raft, and reads its entire log for the
+//! highest levels that it might have signed. For a few seconds, it announces the order and that
+//! report, and then it exits with code 66. The new cluster closes the reported levels.
+//!
+//! A node that was removed before it received the log has no enrolled key with which to verify the
+//! order. It keeps running, but for the same reason it can't sign.
+//!
 //! **Invariant:** a node stops Raft before it reads what it may have signed, so its report is
 //! final. A quorum authorized each signature, so the reports of any quorum cover them all.
 

@@ -3,6 +3,8 @@
 //! The leader signs a fencing order for each of them, which reaches the old nodes in our
 //! announcements. They shut down and report the highest levels that they may have signed. This
 //! module commits both the orders and the reports.
+//!
+//! **Invariant:** only a recovery creates a fencing order.
 
 use std::collections::BTreeMap;
 

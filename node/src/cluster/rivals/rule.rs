@@ -28,6 +28,11 @@
 //!
 //! A key is *new* until it has signed at or above its first level.
 //!
+//! For example, an operator reinstalls one of cluster A's machines and creates cluster B on it with
+//! the same key. B has no signature to present, so A keeps signing and alerts (row 8), while B
+//! defers (row 7). A then announces an attestation at or above B's first level, and B disables the
+//! key (row 3).
+//!
 //! **Invariant:** only proof can change stored state or stop a key that is already signing.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -111,7 +111,8 @@ impl From<Rival> for Failed {
 /// The levels that this node has left to another cluster, by key, chain and the key's first level.
 ///
 /// Deferring lets the established cluster produce a signature that proves its claim. It is limited
-/// to a few levels, because anyone could have made that claim.
+/// to a few levels, because anyone could have made that claim. Each leader keeps its own count, in
+/// memory.
 #[derive(Default)]
 pub(super) struct Deferrals(Mutex<BTreeMap<(PublicKeyHash, ChainId, Level), Deferral>>);
 
