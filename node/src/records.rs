@@ -6,6 +6,9 @@
 //!
 //! Any node can add a record. `RecordExchange` spreads it through status messages, and saves
 //! everything but the tallies in side files.
+//!
+//! A baker host's report stays out of the log because it is unauthenticated, and losing it only
+//! brings a warning back. The baker in the same record can be set only through the admin socket.
 
 mod exchange;
 mod files;

@@ -2,6 +2,13 @@
 //!
 //! **Invariant:** a node can run without them, and losing one never permits more. A file whose
 //! damage could do so is [`Checksummed`], which turns damage into loss.
+//!
+//! **Invariant:** losing one never blocks a key for good. An unknown stop is a safety stop, a node
+//! of unknown role joins without keys, and a level from a side file reaches the log only with a
+//! signature that proves it.
+//!
+//! `shared-keys.json` isn't a side file. It holds what a key share must know without trusting the
+//! cluster, so a node never ignores damage to it.
 
 use std::path::Path;
 use std::{fs, io};

@@ -156,7 +156,10 @@ impl Replica {
         let mut outcome = self.dry_run_retry(allowed);
 
         // Our state could be stale. The rules also check a recorded signature's own entry, so we
-        // spare it the barrier, which waits for the followers' disks and could cost the level.
+        // spare it the barrier, which waits for the followers' disks and could cost the level. A
+        // deposed leader can therefore still hand a retry a signature that was recorded before
+        // `key disable` or `watermarks raise`, until that command has finished waiting for earlier
+        // requests.
         if let ApplyOutcome::Granted { signatures, .. } = outcome
             && signatures != SignatureMode::Recorded
         {

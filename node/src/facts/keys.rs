@@ -197,6 +197,8 @@ impl Sources<'_> {
         Some(self.age_s(missed.at_s))
     }
 
+    /// A key counts as retired if octez-node has pruned the block with its last attestation, and no
+    /// known delegate uses the key.
     fn is_presumed_retired(&self, hash: PublicKeyHash, key: &EnrolledKey, tally: &Tally) -> bool {
         let watermark = key.watermark(tally.chain, Kind::Attestation);
         let is_pruned = watermark.is_some_and(|last| Some(last.level) == tally.pruned_attestation);

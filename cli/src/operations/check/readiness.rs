@@ -2,6 +2,10 @@
 //!
 //! The nodes alert before a pending key becomes active, unless they have such a report. It goes
 //! through the load balancer, which is the only route that every baker host has.
+//!
+//! A baker requests nothing with a pending key, so only its host can tell whether it is ready. A
+//! test signature wouldn't do: many policies and devices refuse one, and it doesn't show what the
+//! running baker has loaded.
 
 use std::collections::BTreeSet;
 

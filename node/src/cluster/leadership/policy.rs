@@ -82,6 +82,22 @@ pub(super) struct Decision {
 
 /// Why a leader steps down, from the most urgent reason to the least. This order chooses between
 /// successors. It differs from the order in which `routine_reason` tests a single successor.
+///
+/// The times below are for the default settings.
+///
+/// | Reason | The leader steps down when |
+/// |---|---|
+/// | `MissingKey` | A successor can sign with all of its keys, and with one in use that it lacks |
+/// | `DifferentKeys` | A successor has more of the keys in use, although it lacks unused ones |
+/// | `Stalled` | A write takes over 1.1 s, and a successor's disk is four times as fast |
+/// | `Slow` | A signature takes over 1.2 s, and a successor would save over 0.5 s |
+/// | `Leaving` | It is being removed, or is shutting down and a successor has the same keys and is as healthy |
+/// | `Healthier` | A successor has more keys, intact data, or a better disk, power supply or connectivity |
+/// | `Rotation` | Its turn is over (`turn_ms`) |
+/// | `Trial` | A successor's failed or slow device is due for another try |
+/// | `Faster` | Rotation is off, and for 10 to 20 s a successor would have saved 20% and 20 ms |
+///
+/// `Rotation` and `Trial` rank equally.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Reason {
     MissingKey,
