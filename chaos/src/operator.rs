@@ -3,6 +3,15 @@
 //! A run fails if Quorate double signs, or if following its printed advice doesn't restore signing.
 //! The test only uses the command line and HTTP, and parses JSON without a schema, so that it can
 //! also drive an earlier release.
+//!
+//! Each machine is a network namespace that runs the real `quorate`, and the mock chain advances
+//! one level per second. These runs write no history and don't use the checker, so `verdict` judges
+//! each double signature. At the end, the test reconnects everything and follows the advice from
+//! `quorate check` and the most recent errors. The baker must then be able to obtain signatures
+//! through HAProxy.
+//!
+//! There is no baker host that runs Quorate, so the test assumes the advice that `quorate check`
+//! gives there when none of the load balancer's nodes is left.
 
 mod actions;
 mod activation;

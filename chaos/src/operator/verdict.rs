@@ -1,5 +1,14 @@
 //! Decides whether a double signature violates Quorate's guarantees.
 //!
+//! | Exception | Condition |
+//! |---|---|
+//! | Discovery is impossible | The clusters are partitioned, or neither knows an address of the other. |
+//! | No running node knows the first signature | Every node that logged it is off or has a different disk. |
+//! | Discovery is still in progress | The clusters became reachable, or one regained quorum, less than three seconds ago, excluding time when the test was stalled. This doesn't apply if the second cluster has just started. |
+//!
+//! No exception applies to a node that has the first signature in its own log, or to a level that
+//! predates the cluster.
+//!
 //! **Invariant:** every excuse is a limitation that `docs/reference/guarantees.md` lists or links to.
 //! None depends on a seed or a step.
 

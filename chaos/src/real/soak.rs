@@ -1,5 +1,18 @@
 //! The soak test upgrades one cluster and keeps it baking at Mainnet's pace, while injecting one
 //! fault at a time. See `docs/dev/fault-injection.md` for its targets.
+//!
+//! Three nodes run on the scenarios' disks and network, with 40 ms round trips between them, behind
+//! the load balancer that `quorate connect` sets up and follows. As after `quorate setup`, they use
+//! the default timeouts and log retention, send monitoring pings, and watch their baker on a mock
+//! octez-node. They also write audit files for the checker.
+//!
+//! The cluster starts on a debug build of the previous release and is upgraded one node at a time,
+//! after which the baker switches to signature version 4. The faults then follow in shuffled
+//! rounds, and the first round is always finished, however long it takes. A fault is charged with
+//! every level until the cluster has recovered and baked one more level.
+//!
+//! The test doesn't warm up with a burst of entries, because a burst leaves free memory in the
+//! allocator, where a leak would grow unseen.
 
 mod baker;
 mod faults;

@@ -7,6 +7,10 @@
 //! It shows each peer a different log, snapshot, membership or status message, asks them for
 //! partial signatures, and forwards its own requests to an honest leader. Every full signature that
 //! it obtains goes into the history, where the checker decides whether it was allowed (I24).
+//!
+//! Only I22 to I24 apply to these runs. As a positive control, one key has two bakers, which
+//! violates the protocol's assumptions. The attacker does double sign with that key, which confirms
+//! that the attack works.
 
 mod forger;
 mod key_holder;

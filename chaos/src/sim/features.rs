@@ -1,4 +1,8 @@
 //! The product features that a simulated cluster uses.
+//!
+//! `--theme combined` draws them independently, and the first line of the history lists them. In
+//! that theme, a cluster with threshold keys stays at three nodes, and keeps two shares until
+//! healing splits its keys again. Only one of its bakers proposes blocks.
 
 use rules::state::SignatureMode;
 

@@ -3,6 +3,8 @@
 //! The seed selects the script, the type of key, the network conditions and the pauses. At every
 //! level, the baker requests a different message from each cluster, so the checker detects a double
 //! signature if both respond. Each script also specifies which cluster must be signing at the end.
+//!
+//! Only I1 applies, because these histories contain no log entries.
 
 mod outsider;
 mod site;

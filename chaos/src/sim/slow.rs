@@ -1,5 +1,23 @@
 //! Checks that a slow component costs no more than a dead one.
 //!
+//! Each seed adds 10 ms to 10 s to a node's uplink, a link between two nodes, a disk or a keystore,
+//! for about a minute regardless of `--seconds`. A schedule fails if:
+//!
+//! - It loses more than one level, and a replay with the component dead doesn't. `--coverage`
+//!   counts all lost levels, and the schedules that are excused because the replay also loses more
+//!   than one.
+//! - Apart from rotations, more than four terms begin during the fault, or more than one begins and
+//!   the last of them falls in its final 30 s.
+//! - Fault tolerance doesn't return to one within 90 s after the fault, without `key reload`.
+//!
+//! The first seeds are the fixed cases in `case`, which no replay can excuse. Of the others, one in
+//! five has an intermittent fault instead. Such a schedule must be safe and must recover, but its
+//! lost levels are only counted.
+//!
+//! A difference of a few lost levels between two runs of 1,000 seeds is noise. Any change to the
+//! product's timing draws the network and disk jitter anew, and a seed near the deadline can then
+//! go either way.
+//!
 //! **Invariant:** if the cluster would meet the baker's deadline with one component dead, it also
 //! meets it with that component slow, after at most one lost level, and leadership settles.
 
@@ -376,6 +394,8 @@ impl Trial {
         }
     }
 
+    /// Lists the problems, the faults, the features, each level (`start=duration`, or HAProxy's
+    /// attempts if it was lost) and each term (`number@start=leader`).
     fn report(&self) -> String {
         let plan = &self.world.plan;
         let mut setup = format!("{:?}, up to {} ms apart", plan.features, plan.max_rtt_ms);

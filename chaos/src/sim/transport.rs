@@ -2,6 +2,9 @@
 //!
 //! The messages and their handlers are the production ones. TCP is reduced to retransmission, and
 //! TLS to each side checking the other's key.
+//!
+//! In `--theme combined`, a closed connection cancels its handlers, as it does on a real node. A
+//! shared connection that closes while both processes keep running isn't simulated.
 
 use std::future::pending;
 use std::sync::{Arc, Weak};

@@ -13,18 +13,31 @@ pub(super) const LONG_LIVED: u64 = 2;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(super) enum FaultKind {
     Upgrade,
+    /// The node receives SIGTERM, and restarts as soon as it has exited.
     Restart,
+    /// The node stays down for 1 to 12 s after `kill -9`.
     Kill,
+    /// The machine drops off the network for 1 to 12 s, and loses unsynced writes.
     PowerCut,
+    /// After a power cut, the disk is wiped and a new node joins at the same address.
     Replacement,
+    /// Two nodes lose all packets between them for 30 s.
     FailedLink,
+    /// All of the machine's round trips take 0.1 to 3.2 s longer, for 30 s.
     SlowLink,
+    /// Every fsync takes 0.1 to 3.2 s longer, for 30 s.
     SlowDisk,
+    /// Fsyncs stall for 1.4 s about every five seconds, for 30 s.
     Stalls,
+    /// All three disks run so low for 30 s that every node releases its reserve.
     LowSpace,
+    /// A slow link hits the node to which the load balancer is sending requests.
     SlowFirstNode,
+    /// The keys' original policies are applied again, which must change nothing.
     ReplayedApply,
     NewerVersion,
+    /// All machines lose power. This happens before the first round and after the last, even with
+    /// `--only`.
     JointPowerCut,
 }
 

@@ -1,4 +1,8 @@
 //! Measures the nodes' memory, file descriptors and disk use, and decides whether they are leaking.
+//!
+//! Memory has only a ceiling, because it can rise by several MiB at once without a leak: a node's
+//! work moves between threads, and glibc gives them separate heaps (arenas). A leak is detected
+//! once it fills the gap between the peak and the ceiling, so a longer run detects a slower leak.
 
 use std::collections::BTreeMap;
 use std::fs;

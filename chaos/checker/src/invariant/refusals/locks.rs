@@ -2,6 +2,14 @@
 //!
 //! Any request may have been granted, whatever its client was told, so a request is enough to show
 //! that a baker may be locked. Consent is certain only once the baker has received its response.
+//!
+//! The rules explain two kinds of refusal:
+//!
+//! - An attestation, if another baker has requested a later preattestation.
+//! - A preattestation above round 0 that isn't signed yet, if another baker has requested an
+//!   attestation at that level or a later one, and hasn't consented by requesting the same message.
+//!
+//! An operator command never excuses a refusal that a node attributes to another baker.
 
 use std::collections::BTreeMap;
 
