@@ -2,6 +2,9 @@
 """Stand-ins for octez-client, octez-baker, octez-signer, octez-node, Signatory and TezSign, by the name of the program.
 
 They follow octez's source of August 2026 in their files, options and requests, and refuse what it refuses. `install.sh` sets them up.
+
+They reproduce network-specific options, pending keys, how Octez chooses between two aliases for one key, RPC access lists that depend on
+the listening address, retries after a 502, and signature verification (except for tz4 keys).
 """
 
 import os

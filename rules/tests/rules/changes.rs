@@ -2,6 +2,12 @@
 //!
 //! `world` feeds the steps to the real planner, review and state machine. `properties` judges each
 //! step by what the key can then sign, without using any of them but the state machine.
+//!
+//! The search starts from an empty cluster, one that is signing, and one that the chain monitor has
+//! stopped. A second test removes each rule in turn, and expects a counterexample.
+//!
+//! The model has one key and one copy of its stop record. End-to-end tests cover restarts, mixed
+//! versions and the exchange of records between nodes.
 
 mod boundaries;
 mod examples;
