@@ -5,7 +5,8 @@
 //!
 //! **Invariant:** losing one never blocks a key for good. An unknown stop is a safety stop, a node
 //! of unknown role joins without keys, and a level from a side file reaches the log only with a
-//! signature that proves it.
+//! signature that proves it. The one exception to both invariants is an unsettled role that all
+//! nodes forget at once.
 //!
 //! `shared-keys.json` isn't a side file. It holds what a key share must know without trusting the
 //! cluster, so a node never ignores damage to it.

@@ -3,8 +3,8 @@
 //! Nobody runs `quorate key reload` between faults, so the standby device may still be marked as
 //! failed when it is needed.
 //!
-//! Devices take 800 ms to sign. Each level's preattestation and attestation must be signed within 6
-//! s plus twelve round trips, and a dead device must be reported within 35 s.
+//! Devices take 800 ms to sign. Each level's preattestation and attestation must be signed within
+//! 6 s plus twelve round trips, and a dead device must be reported within 35 s.
 
 use std::sync::Arc;
 use std::time::Duration;
