@@ -4,6 +4,8 @@
 //! `<hash>.old-<number>.share`. The files are JSON, and all fields are public except `secret`,
 //! which is encrypted or sealed.
 //!
+//! Below, any t of the n holders can sign, and f is the polynomial of [`Sharing`].
+//!
 //! | Field | Contents |
 //! |---|---|
 //! | `format` | 2, or 1 if the file has no `split` field |
