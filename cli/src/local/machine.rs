@@ -80,10 +80,12 @@ impl Machine {
         self.config_file == Path::new(DEFAULT_CONFIG_PATH)
     }
 
-    /// Returns whether systemd manages the node.
+    /// Returns whether systemd manages the node. A masked service counts, or we would bypass the
+    /// mask by starting the node ourselves.
     pub(crate) fn is_service(&self) -> bool {
         self.uses_standard_paths()
-            && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
+            && systemctl("show --value -p LoadState quorate")
+                .is_ok_and(|state| matches!(&*state, "loaded" | "masked"))
     }
 
     /// Returns a warning if starting the node might undo a safety stop, which disabling its service

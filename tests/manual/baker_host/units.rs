@@ -445,6 +445,10 @@ async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
         assert_contains_all(&output, &["slashed", "quorate setup"]);
     }
 
+    host.paste("systemctl mask --runtime quorate");
+    host.assert_fails("quorate status", "journalctl -u quorate");
+    host.paste("systemctl unmask --runtime quorate");
+
     // Without an answer from systemd, the service might be disabled.
     host.paste(
         "printf '#!/bin/sh\necho Failed to connect to bus >&2\nexit 1\n' >/tmp/systemctl &&
