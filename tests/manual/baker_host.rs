@@ -20,7 +20,7 @@ use crate::support::manual::{block_after, confirmed};
 const WALLET: &str = "var/tezos/.tezos-client";
 
 /// The values of the guides' placeholders, unless a test overrides them.
-const VARIABLES: &str = "ALIAS=baker ROLE=baker BAKER=octez-baker BAKER_USER=tezos \
+const VARIABLES: &str = "ALIAS=baker ROLE=baker COMPANION= BAKER=octez-baker BAKER_USER=tezos \
     WALLET=~tezos/.tezos-client SIGNER=octez-signer OLD_USER=tzsigner \
     OLD=/var/tzsigner/.tezos-signer OLD_URL=http://127.0.0.1:6732";
 

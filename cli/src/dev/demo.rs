@@ -128,7 +128,9 @@ async fn sign_through_follower(cluster: &Cluster, follower: u64, level: Level) -
 async fn try_to_double_sign(cluster: &Cluster, node: u64, signed: &Attestation) -> Result<()> {
     heading("3. Try to double sign: a different attestation for the same level and round");
     let refusal = signed.expect_conflict_refused(cluster, node).await?;
-    outcome("Refused:", &refusal);
+    // The advice that follows is for a real baker, and would push the first step off the screen.
+    let diagnosis = refusal.split(';').next().unwrap_or_default();
+    outcome("Refused:", &format!("{diagnosis}."));
     explain("Signing both would get a real baker slashed. The watermark prevents that.");
     Ok(())
 }

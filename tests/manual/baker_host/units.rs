@@ -445,9 +445,11 @@ async fn an_unattended_setup_leaves_a_disabled_service_alone_r49() {
         assert_contains_all(&output, &["slashed", "quorate setup"]);
     }
 
-    host.paste("systemctl mask --runtime quorate");
+    host.paste(
+        "mv /etc/systemd/system/quorate.service /usr/lib/systemd/system && systemctl mask quorate",
+    );
     host.assert_fails("quorate status", "journalctl -u quorate");
-    host.paste("systemctl unmask --runtime quorate");
+    host.paste("systemctl unmask quorate");
 
     // Without an answer from systemd, the service might be disabled.
     host.paste(
