@@ -128,7 +128,8 @@ async fn sign_through_follower(cluster: &Cluster, follower: u64, level: Level) -
 async fn try_to_double_sign(cluster: &Cluster, node: u64, signed: &Attestation) -> Result<()> {
     heading("3. Try to double sign: a different attestation for the same level and round");
     let refusal = signed.expect_conflict_refused(cluster, node).await?;
-    // The advice that follows is for a real baker, and would push the first step off the screen.
+    // This only shortens the text for display. The advice in it is for a real baker, and would push
+    // the first step off the screen.
     let diagnosis = refusal.split(';').next().unwrap_or_default();
     outcome("Refused:", &format!("{diagnosis}."));
     explain("Signing both would get a real baker slashed. The watermark prevents that.");
@@ -233,7 +234,7 @@ pub(super) async fn print_experiments(cluster: &Cluster) -> Result<()> {
         shell_quote(follower.config())
     );
 
-    heading("The demo now bakes a level every six seconds. Try these in another terminal:");
+    heading("The demo now bakes on a second test chain. Try these in another terminal:");
     suggest("1. Open the status page", &follower.ops_url());
     suggest(
         "2. Kill the leader",
@@ -292,7 +293,7 @@ pub(super) fn print_closing_note() {
 
 pub(super) fn print_further_reading() {
     // The demo usually runs from a checkout, where the manual isn't installed.
-    explain("To install Quorate, follow the installation guide in docs/start/install.md");
+    output::line("\nTo install Quorate, follow the installation guide in docs/start/install.md");
 }
 
 /// An attestation that the cluster has signed at round 0.

@@ -363,7 +363,7 @@ fn a_lasting_fault_is_urgent_from_half_of_the_allowance_until_the_rewards_are_lo
             let at_risk =
                 Vec::from_iter(minutes.filter(|at| (60..100).contains(&outcome.used_percent(*at))));
             let urgent = at_risk.iter().filter(|at| outcome.urgent.contains(at));
-            is_in_time && urgent.count() * 10 >= at_risk.len() * 8
+            is_in_time && !at_risk.is_empty() && urgent.count() * 10 >= at_risk.len() * 8
         });
         assert!(was_urgent >= 0.95, "{case:?}: {was_urgent}");
     }
