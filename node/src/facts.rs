@@ -211,6 +211,25 @@ impl Observer {
         }
     }
 
+    /// Answers [`Facts::is_in_device`] without the facts about every other key.
+    pub(crate) fn is_in_device(&self, key: &PublicKeyHash) -> bool {
+        let view = self.cluster.view().borrow().clone();
+        members_and_joiners(&view).into_keys().any(|id| {
+            self.capabilities_of(&view, id)
+                .device_keys
+                .contains_key(key)
+        })
+    }
+
+    /// Answers [`Facts::node_name`] without the facts about every key.
+    pub(crate) fn node_name(&self, id: NodeId) -> String {
+        let view = self.cluster.view().borrow().clone();
+        match view.members.get(&id) {
+            Some(member) => self.node_report(&view, id, member).name,
+            None => format!("node {id}"),
+        }
+    }
+
     /// Returns whether a node has yet to report if it can use a key that was just enabled.
     fn is_checking_keys(&self, view: &View, own: &Capabilities, enabled: &[PublicKeyHash]) -> bool {
         view.responding_capabilities(own, &self.config.times)

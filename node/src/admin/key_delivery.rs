@@ -94,8 +94,7 @@ impl Admin {
 
         // A key that has moved to a hardware signer is never sent, even if its key file still
         // exists.
-        let facts = self.observer.facts();
-        if facts.is_in_device(&key) {
+        if self.observer.is_in_device(&key) {
             return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
             } else {
@@ -103,7 +102,7 @@ impl Admin {
             }));
         }
         // Likewise, a leftover full copy of a threshold key must not spread to another machine.
-        if facts.shared_keys.contains(&key) {
+        if self.observer.is_threshold_key(&key) {
             return Ok(Err(THRESHOLD_KEY_REFUSAL.to_owned()));
         }
 
@@ -186,7 +185,7 @@ impl KeyReceiver for Admin {
                 .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
                 // A node chooses its own name, so also record its authenticated ID.
-                let sender = self.observer.facts().node_name(from);
+                let sender = self.observer.node_name(from);
                 tracing::warn!(
                     from = from.0,
                     "received the secret key of {key} from {sender}"
