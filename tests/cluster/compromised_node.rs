@@ -234,7 +234,7 @@ async fn text_from_a_peer_is_sanitized_in_every_output() {
         (Stage::Diagnostics, "is not working: a MARK"),
         (Stage::DistrustReason, "is not trusted: a MARK"),
         (Stage::Address, "is unreachable"),
-        (Stage::Error, "attempt failed: a MARK"),
+        (Stage::Error, "Last error: a MARK"),
     ] {
         *service.stage.lock().unwrap() = stage;
         let check = || async {
