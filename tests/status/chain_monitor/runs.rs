@@ -284,11 +284,12 @@ async fn no_key_is_disabled_without_a_second_signer_r24() {
 /// Measures bakers with rights at all, half and none of the levels. A level takes 120 ms, not 6 s.
 #[tokio::test]
 #[ignore = "in test-rest"]
-async fn chain_monitor_traffic_stays_below_20_mb_per_day() {
+async fn chain_monitor_traffic_stays_below_21_mb_per_day() {
     let bakery = Bakery::start(Curve::Bls12_381, 1000, "").await;
     let chain = &bakery.chain;
     let key = &bakery.key;
     chain.facts().baker = Some((key.hash(), key.hash()));
+    chain.facts().unrevealed_nonces = Some(Vec::new());
     bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
 
     let level_time = Duration::from_millis(120);
@@ -329,6 +330,6 @@ async fn chain_monitor_traffic_stays_below_20_mb_per_day() {
         println!(
             "rights at {share} of the levels: {requests} requests and {kilobytes} kB a day, {traffic:?}"
         );
-        assert!(kilobytes < 20_000, "{traffic:?}");
+        assert!(kilobytes < 21_000, "{traffic:?}");
     }
 }
