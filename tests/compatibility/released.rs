@@ -360,7 +360,9 @@ fn assert_limits_documented() {
             "{name} is {limit}"
         );
     }
-    assert!(limits.contains(&format!("entries up to {} ", rules::command::FORMAT)));
+
+    let (_, log_formats) = REFERENCE.split_once("| Log format |").unwrap();
+    assert!(log_formats.contains(&format!("\n| {} |", rules::command::FORMAT)));
 }
 
 fn use_octez_node(node: &NodeProcess) {
