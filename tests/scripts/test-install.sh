@@ -155,8 +155,12 @@ in_terminal() { # in_terminal MACHINE COMMAND: answers its question with yes
 	{ (sleep 1 && echo yes) || true; } | on "$1" "script -qefc '$2' /dev/null"
 }
 
-# If `connect` has no secret key to save, it rejects the first answer and asks again.
 connect_in_terminal() {
+	# With tezbake, the secret key is in the signer's wallet, so `connect` has no copy to ask about.
+	if [ "$way" = tezbake ]; then
+		in_terminal baker "$1"
+		return
+	fi
 	{ (sleep 1 && echo /media/usb && sleep 2 && echo yes) || true; } | on baker "script -qefc '$1' /dev/null"
 }
 
