@@ -11,5 +11,6 @@ mod key_warnings;
 mod list_edits;
 mod migrate;
 mod redundant_bakers;
+mod repeated_enrollment;
 mod safety_stops;
 mod threshold;

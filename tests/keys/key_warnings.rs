@@ -66,7 +66,7 @@ async fn a_tz4_key_needs_its_companion_key() {
     assert_contains(&output, "this baker has signed nothing for");
 
     // Nothing is enrolled if one of two keys is refused.
-    let second = format!("enroll --chain {CHAIN}=9 {other}");
+    let second = format!("enroll --chain {CHAIN}=10 {other}");
     let output = run_key_command(&world, &format!("{second} --companion {companion} --yes")).await;
     assert_contains(&output, "nothing was changed");
     assert_contains(&run_key_command(&world, &second).await, missing);

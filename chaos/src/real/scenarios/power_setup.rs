@@ -42,7 +42,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut during enroll",
         text: "For each key, the leader loses power at an fsync of `quorate key enroll`. Rerunning \
-               the command either succeeds or reports that the key is already enrolled.",
+               the command succeeds.",
         needs: &[Requirement::Fuse],
         expects_violation: false,
         limit: SCENARIO_TIMEOUT,
@@ -52,9 +52,6 @@ pub(crate) const ALL: &[Scenario] = &[
 
 /// Part of the message of `quorate init` if there is a node already.
 const ALREADY_INITIALIZED: &str = "already contains a node";
-
-/// Part of the message of `quorate key enroll` if an earlier attempt was committed.
-const ALREADY_ENROLLED: &str = "already enrolled";
 
 /// Parts of the messages of a command whose node failed while it was handling a request.
 const INTERRUPTED: [&str; 2] = ["may or may not have", "this node has stopped"];
@@ -284,10 +281,7 @@ async fn rerun_enroll(world: &World, key: &TestKey) -> Result<(), ScenarioError>
     let leader = world.leader().await?;
     let enroll = || async {
         let result = world.enroll(leader, slice::from_ref(key)).await;
-        match result.map_err(|error| error.to_string()) {
-            Err(message) if message.contains(ALREADY_ENROLLED) => Ok(()),
-            result => result,
-        }
+        result.map_err(|error| error.to_string())
     };
     wait_for("`key enroll` to complete", STEP_TIMEOUT, enroll).await?;
     wait_until_enrolled(world, key).await

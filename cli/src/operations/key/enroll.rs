@@ -2,17 +2,19 @@
 //!
 //! Enrolling a key commits its signing policy to the cluster, and enables it.
 
-use std::collections::BTreeSet;
+mod repetition;
 
-use node::admin::{KeyPolicyReport, KeyReports};
+use std::collections::{BTreeMap, BTreeSet};
+
+use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
 use rules::change::{Intent, OBSERVATION_LEVELS};
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
-use rules::state::{Chains, KeyRole};
-use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
+use rules::state::{Chains, EnrolledKey, KeyRole};
+use tezos::{Curve, PublicKey, PublicKeyHash};
 
 use super::apply::check_signature_modes;
 use super::change::nothing_changed;
@@ -25,7 +27,7 @@ use super::shares::experimental_notice;
 use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
-use crate::keys_file::{self, warnings};
+use crate::keys_file::{self, describe, warnings};
 use crate::local::AdminClient;
 use crate::local::old_signer::OldSigner;
 use crate::local::signer_files::now;
@@ -59,26 +61,32 @@ pub(crate) struct Enrolled {
 impl Enroll {
     pub(crate) async fn run(mut self, config: &Config, node: &AdminClient) -> Result<Enrolled> {
         let reports = node.keys().await?;
-        if self.head.is_none() && self.policy.chains.is_none() && self.watermarks.is_empty() {
-            self.head = self.default_head(config, &reports)?;
+        let requested = self.requested(&reports)?;
+        let keys: Vec<_> = requested.iter().map(|(key, _)| key.hash()).collect();
+
+        let uses_default_head = config.octez_node.is_some() && !self.has_first_level();
+        if uses_default_head {
+            self.head.clone_from(&config.octez_node);
+        }
+        let matching = self.matching_keys(&requested, &reports);
+        if uses_default_head {
+            let others = keys.iter().filter(|key| !matching.contains_key(key));
+            check_are_new(others, &reports)?;
         }
 
-        let chains = match &self.head {
-            Some(head) => Some(chains_from_head(config, head).await?),
-            None => self.policy.chains.clone(),
-        };
-        let policies = self.policies(config, node, &reports).await?;
-        let mut enrollments = self.enrollments(policies, chains, &reports)?;
-        let keys: Vec<_> = enrollments
-            .iter()
-            .map(|enrollment| enrollment.public_key.hash())
-            .collect();
-
-        // Importing the same watermarks again is not an error (R42).
-        enrollments.retain(|wanted| {
-            let enrolled = reports.enrolled(wanted.public_key.hash());
-            !enrolled.is_some_and(|enrolled| is_repeated_import(enrolled, wanted))
-        });
+        // A repeated command needs no first level, so it works even if the octez-node is down.
+        let mut enrollments = Vec::new();
+        if matching.len() < keys.len() || !self.watermarks.is_empty() {
+            let chains = match &self.head {
+                Some(head) => Some(chains_from_head(config, head).await?),
+                None => self.policy.chains.clone(),
+            };
+            let policies = self.policies(config, node, &reports, requested).await?;
+            enrollments = self.enrollments(policies, chains, &reports)?;
+        }
+        for key in matching.values() {
+            skip_if_unchanged(key, &mut enrollments);
+        }
 
         if keys.iter().any(|key| reports.has_share(*key)) {
             output::paragraph(&experimental_notice());
@@ -93,27 +101,37 @@ impl Enroll {
         })
     }
 
-    /// Only new keys get a default. Enrolling a key again resets its policy, so the operator most
-    /// likely wants another command.
-    fn default_head(&self, config: &Config, reports: &KeyReports) -> Result<Option<OctezNode>> {
-        let Some(octez_node) = &config.octez_node else {
-            return Ok(None);
-        };
+    fn has_first_level(&self) -> bool {
+        self.head.is_some() || self.policy.chains.is_some() || !self.watermarks.is_empty()
+    }
 
-        for public_key in self.public_keys(reports)? {
-            let key = public_key.hash();
-            if reports.enrolled(key).is_some() {
-                return Err(ExitError::new(
-                    Exit::Config,
-                    format!(
-                        "{key} is already enrolled; use `quorate key enable` to resume signing, \
-                         or `quorate key edit` to change its policy. To replace the policy \
-                         of a disabled key, pass `--head`, `--watermarks` or `--chain`"
-                    ),
-                ));
-            }
-        }
-        Ok(Some(octez_node.clone()))
+    /// Returns each key with the settings that the command names for it.
+    fn requested(&self, reports: &KeyReports) -> Result<Vec<(PublicKey, Edit)>> {
+        let mut policies = vec![self.policy.clone(); self.keys.len()];
+        policies.extend(self.companion.as_ref().map(|_| self.companion_policy()));
+        Ok(self
+            .public_keys(reports)?
+            .into_iter()
+            .zip(policies)
+            .collect())
+    }
+
+    /// Returns the keys that are already enabled with the requested settings.
+    fn matching_keys(
+        &self,
+        requested: &[(PublicKey, Edit)],
+        reports: &KeyReports,
+    ) -> BTreeMap<PublicKeyHash, EnrolledKey> {
+        let head_chain = self.head.as_ref().map(OctezNode::chain);
+        let matching = requested.iter().filter_map(|(public_key, named)| {
+            let key = reports.enrolled_key(public_key.hash())?;
+            let is_match = self
+                .generation
+                .is_none_or(|expected| expected == key.generation)
+                && repetition::has_settings(&key, named, head_chain);
+            is_match.then(|| (public_key.hash(), key))
+        });
+        matching.collect()
     }
 
     /// Resolves the requested keys. The companion key, if any, comes last.
@@ -149,19 +167,17 @@ impl Enroll {
         Ok(keys)
     }
 
-    /// Returns each key with its settings, including the defaults for those that were omitted.
+    /// Completes each key's settings with the defaults for those that were omitted.
     async fn policies(
         &self,
         config: &Config,
         node: &AdminClient,
         reports: &KeyReports,
+        mut policies: Vec<(PublicKey, Edit)>,
     ) -> Result<Vec<(PublicKey, Edit)>> {
-        let public_keys = self.public_keys(reports)?;
-        let hashes: Vec<_> = public_keys.iter().map(PublicKey::hash).collect();
-        let mut policies = vec![self.policy.clone(); self.keys.len()];
-        policies.extend(self.companion.as_ref().map(|_| self.companion_policy()));
-        for (hash, policy) in hashes.iter().zip(&mut policies) {
-            keys_file::add_defaults(policy, *hash, reports);
+        let hashes: Vec<_> = policies.iter().map(|(key, _)| key.hash()).collect();
+        for (key, policy) in &mut policies {
+            keys_file::add_defaults(policy, key.hash(), reports);
         }
 
         let defaults = Defaults {
@@ -178,9 +194,11 @@ impl Enroll {
             how_to_name_kinds: &format!("\n\n    {} {}", self.command_line, tz3::EVERY_KIND),
             prompt: self.prompt,
         };
-        let keys = hashes.iter().copied().zip(&mut policies);
+        let keys = policies
+            .iter_mut()
+            .map(|(key, policy)| (key.hash(), policy));
         defaults.fill_in(keys.collect()).await?;
-        Ok(public_keys.into_iter().zip(policies).collect())
+        Ok(policies)
     }
 
     /// Builds an enrollment for each key. They all get the same first levels and watermarks.
@@ -225,6 +243,7 @@ impl Enroll {
     fn companion_policy(&self) -> Edit {
         Edit {
             role: Some(KeyRole::Companion),
+            chains: self.policy.chains.clone(),
             signatures: self.policy.signatures,
             authorized_keys: self.policy.authorized_keys.clone(),
             ..Edit::default()
@@ -298,6 +317,48 @@ impl Enroll {
     }
 }
 
+/// Only new keys get the default head. Enrolling a key again resets its policy, so the operator most
+/// likely wants another command.
+fn check_are_new<'a>(
+    mut keys: impl Iterator<Item = &'a PublicKeyHash>,
+    reports: &KeyReports,
+) -> Result<()> {
+    let Some(key) = keys.find_map(|key| reports.enrolled_key(*key)) else {
+        return Ok(());
+    };
+
+    let hash = key.public_key.hash();
+    let message = if key.is_stopped() {
+        format!(
+            "{hash} is already enrolled, but disabled; use `quorate key enable` to resume signing. \
+             To replace its policy instead, pass `--head`, `--watermarks` or `--chain`"
+        )
+    } else {
+        format!(
+            "{hash} is already enrolled with other settings, which `quorate key list` shows; change \
+             them with `quorate key edit`"
+        )
+    };
+    Err(ExitError::new(Exit::Config, message))
+}
+
+/// Leaves out a key that has the requested settings, unless it lacks one of the watermarks. It may
+/// have more permissions than the command names, so the operator gets to see them.
+fn skip_if_unchanged(key: &EnrolledKey, enrollments: &mut Vec<Enrollment>) {
+    let is_for_key = |wanted: &Enrollment| wanted.public_key == key.public_key;
+    let wanted = enrollments.iter().filter(|wanted| is_for_key(wanted));
+    let mut imports = wanted.flat_map(|wanted| &wanted.imports);
+    if !imports.all(|import| repetition::has_watermark(key, import)) {
+        return;
+    }
+
+    enrollments.retain(|wanted| !is_for_key(wanted));
+    output::paragraph(&format!("{} is already enrolled:", key.public_key.hash()));
+    for line in describe::policy(&key.policy) {
+        output::paragraph(&line);
+    }
+}
+
 /// Requires watermarks for every key, because one key's watermarks say nothing about another's. The
 /// exception is a companion key, which only ever signs after its consensus key.
 fn check_watermarks_found(
@@ -360,32 +421,4 @@ fn chains_from_imports(imports: &[ImportedWatermark]) -> Result<Chains> {
         ));
     }
     migrate::first_levels(imports).map_err(ExitError::failed)
-}
-
-/// Returns whether `wanted` imports watermarks to no effect: the key is already enabled with this
-/// policy, and none of its watermarks would rise.
-fn is_repeated_import(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
-    enrolled.enabled
-        && !wanted.imports.is_empty()
-        && enrolled.policy == wanted.policy
-        && wanted
-            .imports
-            .iter()
-            .all(|import| is_covered(enrolled, import))
-}
-
-/// Returns whether the key's watermarks are at least as high as `import`.
-fn is_covered(enrolled: &KeyPolicyReport, import: &ImportedWatermark) -> bool {
-    // An import without a round covers its whole level, and one without a kind covers every kind.
-    let imported = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
-    Kind::ALL
-        .iter()
-        .filter(|kind| import.kind.is_none_or(|only| only == **kind))
-        .all(|kind| {
-            enrolled.watermarks.iter().any(|watermark| {
-                watermark.chain == import.chain
-                    && watermark.kind == *kind
-                    && LevelRound::new(watermark.level, watermark.round) >= imported
-            })
-        })
 }
