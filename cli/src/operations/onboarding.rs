@@ -3,7 +3,7 @@
 //! They are safe to interrupt, because each run inspects the machine and does only what is missing.
 
 pub(crate) mod add;
-mod authorized_keys;
+pub(crate) mod authorized_keys;
 pub(crate) mod baker;
 pub(crate) mod chain;
 pub(crate) mod device;

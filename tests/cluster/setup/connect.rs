@@ -560,10 +560,11 @@ fn rotation_generates_keys_and_never_overwrites_their_copy() {
         "2\n"
     );
 
-    site.fails_with(1, &generate, "already exists");
-    let second = site.script(1, rotate).unwrap();
-    assert!(
-        registrations.iter().all(|line| second.contains(line)),
-        "{second}"
-    );
+    for command in [generate.as_str(), rotate] {
+        let second = site.script(1, command).unwrap();
+        assert!(
+            registrations.iter().all(|line| second.contains(line)),
+            "{second}"
+        );
+    }
 }

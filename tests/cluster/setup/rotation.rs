@@ -100,6 +100,50 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
 
 #[test]
 #[ignore = "in test-rest"]
+fn a_rotation_can_be_repeated_until_its_keys_are_retired_r54() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+    let key = secret.public_key();
+    write_wallet(&site, "consensus", &secret.reveal());
+    let make_active = |key: &str| {
+        site.stub_rpc("$BAKER/consensus_key", &json!({ "active": { "pkh": key } }));
+    };
+    let commands = ["key rotate new --yes", "key rotate new --generate --yes"];
+
+    // Keys that this cluster hasn't enrolled may be another signer's, so they don't count as generated.
+    site.fails_with(1, commands[1], "omit `--generate`");
+    assert_eq!(site.key_file_count(1), 1);
+    site.script(1, commands[0]).unwrap();
+
+    let other_baker = SecretKey::generate(Curve::Ed25519).unwrap();
+    for command in commands {
+        let output = site.script(1, command).unwrap();
+        assert!(output.contains("set consensus key"), "{output}");
+
+        let ignored = format!("{command} --authorized-key {}", other_baker.public_key());
+        site.fails_with(1, &ignored, "--add-authorized-key");
+    }
+
+    make_active(&key.hash().to_string());
+    site.advance_chain(30);
+    assert!(site.signs_with(key, 1, 8_012_375));
+    for command in commands {
+        let output = site.script(1, command).unwrap();
+        assert!(output.contains("nothing to change"), "{output}");
+        assert!(!output.contains("set consensus key"), "{output}");
+    }
+
+    // A retired key may have been compromised, so nobody must be told to register it again.
+    make_active("$BAKER");
+    for command in commands {
+        site.fails_with(1, command, "has been retired");
+    }
+    assert_eq!(site.key_file_count(1), 2);
+}
+
+#[test]
+#[ignore = "in test-rest"]
 fn a_new_key_does_not_inherit_authorized_keys_from_a_disabled_one_r49() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();

@@ -33,6 +33,14 @@ declare_key() {
 	printf '[[key]]\npublic_key = "%s"\nchains.%s = 2000\n%s\n' "$public" $chain "$1" >keys.toml
 }
 
+# repeat COMMAND... checks that a command that has already run succeeds again, and changes no key.
+repeat() {
+	"${q[@]}" key list >keys-before
+	expect 0 "$@"
+	"${q[@]}" key list >keys-after
+	expect 0 diff keys-before keys-after
+}
+
 enroll_again() {
 	expect 0 "${q[@]}" key disable "$1" --yes
 	expect 0 "${q[@]}" key enroll "$1" --chain $chain=2000 --override-stop --yes
@@ -51,11 +59,14 @@ expect 64 "${q[@]}" key enroll $key --yes
 printed 'connect --request-key'
 
 expect 0 "${q[@]}" "${setup[@]}" --authorized-key $authorized_key
-expect 0 "${q[@]}" "${setup[@]}"
+repeat "${q[@]}" "${setup[@]}"
+repeat "${q[@]}" key add --baker $key --yes
+repeat "${q[@]}" key enroll $key --yes
 enroll_again $key
 has_setting $key $authorized_key
 
 expect 0 "${q[@]}" key rotate new-keys --generate --password-file strong --yes
+repeat "${q[@]}" key rotate new-keys --generate --password-file strong --yes
 expect 0 "${q[@]}" key list
 expect 0 test "$(grep -c $authorized_key stdout)" = 3
 
@@ -64,7 +75,8 @@ declare_key ''
 expect 64 "${q[@]}" key apply keys.toml --yes
 printed 'authorized_keys = []'
 in_terminal 0 "${q[*]} key enroll $new --chain $chain=2000" $authorized_key yes
-expect 0 "${q[@]}" key apply keys.toml --yes
+repeat "${q[@]}" key enroll "$new" --chain $chain=2000 --yes
+repeat "${q[@]}" key apply keys.toml --yes
 has_setting "$new" $authorized_key
 
 expect 0 "${q[@]}" status --json
@@ -92,6 +104,8 @@ printed 'kinds = ['
 expect 64 "${q[@]}" key enroll "$new" --authorized-key $authorized_key --yes
 read -ra advised < <(sed -n 's/^quorate: *quorate //p' stderr)
 expect 0 quorate "${advised[@]}"
+repeat quorate "${advised[@]}"
+repeat "${q[@]}" key enroll "$new" --yes
 has_setting "$new" 'kinds: block'
 eventually sh -c "${q[*]} status --json | grep tz3_bakes"
 

@@ -18,7 +18,10 @@ pub(in crate::commands) struct RotateArgs {
     /// both
     #[arg(value_name = "DIR", value_parser = path::parser())]
     wallet: PathBuf,
-    /// Generate both keys, and save an encrypted copy in DIR, which must not contain keys yet
+    /// Generate both keys, and save an encrypted copy in DIR
+    ///
+    /// Use a new DIR for each rotation. If it contains keys that are already enrolled, this only
+    /// shows their remaining steps. Any other keys are refused.
     #[arg(long)]
     generate: bool,
     /// Address of your baker. Default: the one in node.toml

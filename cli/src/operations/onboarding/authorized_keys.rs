@@ -17,6 +17,7 @@ mod other_bakers;
 use std::path::PathBuf;
 
 use node::admin::KeyReports;
+use node::exit::ExitError;
 use status::phrasing::join_with_and;
 use tezos::{PublicKey, PublicKeyHash};
 
@@ -105,6 +106,40 @@ async fn must_choose(machine: &Machine, reports: &KeyReports, prompt: Prompt) ->
         return Ok(true);
     }
     are_needed(&machine.admin_client()?).await
+}
+
+/// These commands never edit a policy, so they refuse an `--authorized-key` that one of the
+/// `baking_keys` was enrolled without.
+pub(crate) fn check_not_ignored(
+    given: &[Option<PublicKey>],
+    baking_keys: &[PublicKeyHash],
+    reports: &KeyReports,
+) -> Result<()> {
+    let enrolled: Vec<_> = baking_keys
+        .iter()
+        .filter_map(|key| Some((*key, &reports.enrolled(*key)?.policy)))
+        .collect();
+    let is_missing = |key: &&PublicKey| {
+        enrolled
+            .iter()
+            .any(|(_, policy)| !policy.authorized_keys.contains(key))
+    };
+    let Some(key) = given.iter().flatten().find(is_missing) else {
+        return Ok(());
+    };
+
+    if enrolled.iter().any(|(hash, _)| reports.has_share(*hash)) {
+        return Err(ExitError::failed(format!(
+            "your keys are already enrolled, and a threshold key must have only one baker. To \
+             replace that baker, stop it and run `quorate key trust KEY --authorized-key {key}` on \
+             every node. Then run `quorate key edit KEY --authorized-key {key}` for each of its \
+             keys."
+        )));
+    }
+    Err(ExitError::failed(format!(
+        "your keys are already enrolled. To add this authorized key, run `quorate key edit KEY \
+         --add-authorized-key {key}` for each."
+    )))
 }
 
 /// Says who will be able to request signatures.

@@ -12,6 +12,7 @@ use crate::operations::key::parse::key_hash;
 use crate::operations::with_progress;
 use crate::ui::{output, prompt};
 
+#[derive(Clone)]
 pub(crate) struct Baker {
     pub(crate) address: PublicKeyHash,
     /// Initially, all of its active and pending keys. Later steps drop those they won't enroll.

@@ -20,7 +20,7 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 use super::baker::Baker;
 use super::enrollment::PendingEnrollment;
 use super::register::{self, ROLES};
-use super::{add, chain, secrets, send};
+use super::{add, authorized_keys, chain, secrets, send};
 use crate::Result;
 use crate::local::machine::Machine;
 use crate::local::user;
@@ -77,15 +77,19 @@ impl Rotate {
         let octez_node = chain::choose_octez_node(machine, self.octez_node.as_deref()).await?;
         let baker =
             Baker::choose(&octez_node, self.baker.or(machine.config()?.baker), None).await?;
-        let manager = baker.address;
 
-        let new_keys = self.enroll(machine, octez_node, baker).await?;
+        let mut new_keys = self.enroll(machine, octez_node, baker.clone()).await?;
+        new_keys.retain(|key| !is_active(*key, &baker));
 
         // The operator must not register a key that has no failover, so we show the next steps only
         // once every node has the keys.
         let finish = async {
             send::send_and_report(machine, self.prompt).await?;
-            register::show_steps(machine, manager, &new_keys).await
+            if new_keys.is_empty() {
+                output::line("nothing to change: your baker already uses these keys");
+                return Ok(());
+            }
+            register::show_steps(machine, baker.address, &new_keys).await
         };
         finish.await.map_err(|error| self.with_resume_advice(error))
     }
@@ -97,7 +101,8 @@ impl Rotate {
         octez_node: OctezNode,
         baker: Baker,
     ) -> Result<Vec<PublicKeyHash>> {
-        let new_keys = self.read_or_generate_keys(machine)?;
+        let new_keys = self.read_or_generate_keys(machine).await?;
+        let hashes: Vec<_> = new_keys.iter().map(|new| new.key.hash).collect();
         let reports = machine.admin_client()?.keys().await?;
         if let Some(reason) = objection(&new_keys, &baker, &reports) {
             return Err(ExitError::new(
@@ -107,6 +112,7 @@ impl Rotate {
         }
 
         // An earlier run may already have enrolled some of the keys.
+        authorized_keys::check_not_ignored(&self.authorized_key, &hashes, &reports)?;
         let unenrolled: Vec<_> = new_keys
             .iter()
             .filter(|new| reports.enrolled(new.key.hash).is_none())
@@ -136,7 +142,7 @@ impl Rotate {
                 .await
                 .map_err(|error| self.with_resume_advice(error))?;
         }
-        Ok(new_keys.iter().map(|new| new.key.hash).collect())
+        Ok(hashes)
     }
 
     /// Once the keys are saved, generating another pair would leave the first one half enrolled.
@@ -149,15 +155,41 @@ impl Rotate {
         error
     }
 
-    fn read_or_generate_keys(&self, machine: &Machine) -> Result<Vec<NewKey>> {
+    async fn read_or_generate_keys(&self, machine: &Machine) -> Result<Vec<NewKey>> {
         if !self.generate {
             return self.read_keys();
         }
+        if self.has_copy()? {
+            return self.read_keys_of_finished_run(machine).await;
+        }
 
-        // Fail before asking any more questions if the keys could not be saved.
-        self.unused_path()?;
         offline_copy::warn_if_at_risk(&self.wallet, &machine.config()?.data_dir);
         generate_keys()
+    }
+
+    /// Lets a script repeat `--generate`. Keys that this cluster hasn't enrolled can't stand in for
+    /// generated ones, because another signer may have them.
+    async fn read_keys_of_finished_run(&self, machine: &Machine) -> Result<Vec<NewKey>> {
+        output::warning(&format!(
+            "no keys are generated, because {} already exists. For new keys, choose another \
+             directory.",
+            self.copy_path().display()
+        ));
+
+        let keys = self.read_keys()?;
+        let reports = machine.admin_client()?.keys().await?;
+        if let Some(new) = keys
+            .iter()
+            .find(|new| reports.enrolled(new.key.hash).is_none())
+        {
+            let message = format!(
+                "{} is not enrolled. To use the keys in that file, omit `--generate`.\n\
+                 Nothing was changed.",
+                new.key.hash
+            );
+            return Err(ExitError::new(Exit::Config, message));
+        }
+        Ok(keys)
     }
 
     fn confirm(&self, keys: &[&NewKey]) -> Result<()> {
@@ -175,19 +207,15 @@ impl Rotate {
         self.prompt.require(&question, "nothing was changed.")
     }
 
-    /// Returns where to save generated keys, unless that would overwrite earlier ones.
-    fn unused_path(&self) -> Result<PathBuf> {
-        let path = self.wallet.join("secret_keys");
+    /// Returns where generated keys are saved.
+    fn copy_path(&self) -> PathBuf {
+        self.wallet.join("secret_keys")
+    }
+
+    fn has_copy(&self) -> Result<bool> {
+        let path = self.copy_path();
         user::check_links(&path)?;
-        if disk::exists(&path)? {
-            let message = format!(
-                "{} already exists. To use its keys, omit `--generate`. Otherwise, choose another \
-                 directory",
-                path.display()
-            );
-            return Err(ExitError::new(Exit::Config, message));
-        }
-        Ok(path)
+        Ok(disk::exists(&path)?)
     }
 
     /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
@@ -201,7 +229,14 @@ impl Rotate {
         }
 
         // The storage may have been mounted while we were asking questions.
-        let path = self.unused_path()?;
+        let path = self.copy_path();
+        if self.has_copy()? {
+            let message = format!(
+                "{} already exists. Choose another directory",
+                path.display()
+            );
+            return Err(ExitError::new(Exit::Config, message));
+        }
         disk::create_dir(&self.wallet)?;
         let text = format!("{:#}\n", json!(entries));
         disk::write_atomically(&path, &[text.as_bytes()])?;
@@ -283,14 +318,11 @@ fn objection_to_key(
     baker: &Baker,
     reports: &KeyReports,
 ) -> Option<&'static str> {
-    let is_active = baker
-        .keys
-        .iter()
-        .any(|current| current.hash == key.hash && current.pending.is_none());
+    let enrolled = reports.enrolled(key.hash);
     if key.hash == baker.address {
         return Some("is already in use as your manager key. Generate a new key instead");
     }
-    if is_active {
+    if is_active(key.hash, baker) && enrolled.is_none() {
         return Some("is already in use. To move it into Quorate, run `quorate key add`");
     }
 
@@ -301,14 +333,29 @@ fn objection_to_key(
         return Some("can't be a companion key, which must be tz4");
     }
 
-    // A new key normally isn't enrolled. If an earlier run has enrolled it, we can resume as long
-    // as it is enabled in the same role.
-    let enrolled = reports.enrolled(key.hash);
-    if enrolled.is_some_and(|enrolled| !enrolled.enabled) {
+    // A new key normally isn't enrolled. If an earlier run has enrolled it, we can repeat the
+    // remaining steps as long as it is enabled in the same role.
+    let enrolled = enrolled?;
+    if !enrolled.enabled {
         return Some("has been disabled. Generate a new key, or run `quorate key enable`");
     }
-    if enrolled.is_some_and(|enrolled| enrolled.policy.role != key.role) {
+    if enrolled.policy.role != key.role {
         return Some("is already enrolled with a different role");
     }
+
+    // The baker may have replaced the key because it was compromised.
+    let has_signed = enrolled
+        .to_own_key(key.hash)
+        .is_some_and(|own| !own.may_be_new());
+    if has_signed && !baker.hashes().contains(&key.hash) {
+        return Some("has been retired. Generate new keys in another directory");
+    }
     None
+}
+
+fn is_active(key: PublicKeyHash, baker: &Baker) -> bool {
+    baker
+        .keys
+        .iter()
+        .any(|current| current.hash == key && current.pending.is_none())
 }

@@ -2,15 +2,14 @@
 
 use std::path::PathBuf;
 
-use node::admin::KeyReports;
-use node::exit::ExitError;
-use rules::state::{KeyRole, Policy};
+use rules::state::KeyRole;
 
 use super::first_run::Answers;
 use super::new_keys;
 use super::options::{Goal, Setup};
 use crate::Result;
 use crate::local::machine::Machine;
+use crate::operations::onboarding::authorized_keys;
 use crate::operations::onboarding::baker::Baker;
 use crate::operations::onboarding::enrollment::PendingEnrollment;
 use crate::operations::recover::guided;
@@ -33,18 +32,15 @@ pub(super) async fn enroll_or_defer<'a>(
         Some(backups::read(&files)?)
     };
 
-    let policies: Vec<_> = reports
+    let hashes: Vec<_> = reports.keys.iter().map(|key| key.public_key_hash).collect();
+    authorized_keys::check_not_ignored(&setup.add.authorized_keys, &hashes, &reports)?;
+
+    // Companion keys are enrolled first, so only another role shows that enrollment has finished.
+    let is_enrolled = reports
         .keys
         .iter()
         .filter_map(|key| key.enrolled.as_ref())
-        .map(|enrolled| &enrolled.policy)
-        .collect();
-    check_authorized_keys(setup, &reports, &policies)?;
-
-    // Companion keys are enrolled first, so only another role shows that enrollment has finished.
-    let is_enrolled = policies
-        .iter()
-        .any(|policy| policy.role != KeyRole::Companion);
+        .any(|enrolled| enrolled.policy.role != KeyRole::Companion);
     if setup.no_key || (is_enrolled && old_cluster.is_none()) {
         // `--no-key` abandons any unfinished recovery. Move its files aside, or the next run would
         // resume it.
@@ -83,37 +79,6 @@ pub(super) async fn enroll_or_defer<'a>(
 
     enrollment.enroll().await?;
     Ok(None)
-}
-
-/// Setup never edits a policy, so it refuses an `--authorized-key` that it would have to ignore.
-fn check_authorized_keys(setup: &Setup, reports: &KeyReports, policies: &[&Policy]) -> Result<()> {
-    let has_threshold_key = reports
-        .keys
-        .iter()
-        .any(|key| key.enrolled.is_some() && reports.has_share(key.public_key_hash));
-
-    for key in setup.add.authorized_keys.iter().flatten() {
-        if policies
-            .iter()
-            .all(|policy| policy.authorized_keys.contains(key))
-        {
-            continue;
-        }
-
-        if has_threshold_key {
-            return Err(ExitError::failed(format!(
-                "your keys are already enrolled, and a threshold key must have only one baker. To \
-                 replace that baker, stop it and run `quorate key trust KEY --authorized-key \
-                 {key}` on every node. Then run `quorate key edit KEY --authorized-key {key}` for \
-                 each of its keys."
-            )));
-        }
-        return Err(ExitError::failed(format!(
-            "your keys are already enrolled. To add this authorized key, run `quorate key edit \
-             KEY --add-authorized-key {key}` for each."
-        )));
-    }
-    Ok(())
 }
 
 async fn answers_from_config(machine: &Machine, setup: &Setup) -> Result<Answers> {
