@@ -52,18 +52,27 @@ async fn a_tz4_key_needs_its_companion_key() {
     let output = run_key_command(&world, &format!("{enroll} --companion {consensus} --yes")).await;
     assert_contains(&output, "listed twice");
 
-    let output = run_key_command(&world, &format!("{enroll} --companion {companion} --yes")).await;
-    assert_eq!(output.matches("from level 9").count(), 2, "{output}");
-    assert!(!output.contains("WARNING"), "{output}");
-
-    for file in [file.with_extension("1"), file] {
-        fs::File::open(file)
-            .unwrap()
-            .set_modified(std::time::UNIX_EPOCH)
-            .unwrap();
-    }
+    let make_stale = || {
+        for file in [&file.with_extension("1"), &file] {
+            fs::File::open(file)
+                .unwrap()
+                .set_modified(std::time::UNIX_EPOCH)
+                .unwrap();
+        }
+    };
+    make_stale();
     let output = run_key_command(&world, &enroll).await;
     assert_contains(&output, "this baker has signed nothing for");
+    backdate_files(wallet.path());
+
+    // By the time that a script repeats the command, the files are bound to be old.
+    let enroll_both = format!("{enroll} --companion {companion} --yes");
+    for _ in 0..2 {
+        let output = run_key_command(&world, &enroll_both).await;
+        assert_eq!(output.matches("from level 9").count(), 2, "{output}");
+        assert!(!output.contains("WARNING"), "{output}");
+        make_stale();
+    }
 
     // Nothing is enrolled if one of two keys is refused.
     let second = format!("enroll --chain {CHAIN}=10 {other}");

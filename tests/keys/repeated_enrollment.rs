@@ -8,7 +8,7 @@ use super::migrate::import_new_key;
 use crate::support::world::{CHAIN, World};
 
 #[tokio::test]
-async fn a_repeated_enrollment_succeeds_and_changes_nothing_r54() {
+async fn a_repeated_enrollment_succeeds_and_changes_nothing() {
     let (world, octez_node) = start().await;
 
     for first_level in [
@@ -17,18 +17,22 @@ async fn a_repeated_enrollment_succeeds_and_changes_nothing_r54() {
         format!("--chain {CHAIN}=505"),
         "--any-chain-from 505".to_owned(),
         format!("--watermarks {CHAIN}=490/0"),
+        format!("--watermarks {CHAIN}=490 --head {}", octez_node.head()),
     ] {
         let key = import_new_key(&world, Curve::Ed25519).await;
-        let enroll = format!("enroll {key} --role consensus {first_level}");
+        let enroll = format!("enroll {key} --operation failing_noop --ballot none {first_level}");
         run(&world, &enroll).await.unwrap();
         assert_changes_nothing(&world, &key, &enroll).await;
 
-        // Later commands change a setting that the script doesn't name, and raise the first level.
+        // The advice to allow votes changes the policy, and resuming the key raises its first level.
+        let hash = key.hash();
+        let allow_votes = format!("edit {hash} --add-operation ballot --add-ballot yay");
+        run(&world, &allow_votes).await.unwrap();
+        run(&world, &format!("disable {hash}")).await.unwrap();
+        let error = run(&world, &enroll).await.unwrap_err();
+        assert!(error.contains("quorate key enable"), "{enroll}: {error}");
         octez_node.facts().level += 1;
-        for command in ["edit --add-operation ballot", "disable", "enable"] {
-            let command = format!("{command} {}", key.hash());
-            run(&world, &command).await.unwrap();
-        }
+        run(&world, &format!("enable {hash}")).await.unwrap();
 
         octez_node.facts().fault = Fault::Restarts;
         assert_changes_nothing(&world, &key, &enroll).await;
@@ -40,23 +44,27 @@ async fn a_repeated_enrollment_succeeds_and_changes_nothing_r54() {
 async fn an_enrollment_that_asks_for_something_else_is_not_a_repetition() {
     let (world, _octez_node) = start().await;
     let key = import_new_key(&world, Curve::Ed25519).await;
+    let hash = key.hash();
     run(&world, &format!("enroll {key}")).await.unwrap();
-    let before = enrolled(&world, &key).await;
 
-    for (options, advice) in [
-        ("--kind attestation".to_owned(), "key edit"),
-        (format!("--authorized-key {key}"), "key edit"),
-        (format!("--chain {CHAIN}=531"), "key edit"),
-        ("--chain mainnet=1".to_owned(), "key edit"),
-        ("--any-chain-from 1".to_owned(), "key edit"),
+    // Nothing can have raised the first level yet, so a lower one corrects a mistake.
+    assert_is_refused(&world, &key, &format!("--chain {CHAIN}=529"), "530 ->").await;
+
+    let allow_transfers = format!("edit {hash} --add-operation transaction");
+    run(&world, &allow_transfers).await.unwrap();
+    for (options, difference) in [
+        ("--kind attestation".to_owned(), "kinds:"),
+        ("--operation failing_noop".to_owned(), "transaction ->"),
+        (format!("--authorized-key {key}"), "authorized keys:"),
+        (format!("--chain {CHAIN}=531"), "level 531"),
+        ("--chain mainnet=1".to_owned(), "chains:"),
+        ("--any-chain-from 1".to_owned(), "chains:"),
+        ("--head http://127.0.0.1:9".to_owned(), "but not on"),
         (format!("--watermarks {CHAIN}=540"), "key disable"),
-        (format!("--chain {CHAIN}=530 --generation 0"), "generation"),
+        ("--generation 0".to_owned(), "generation 2 instead of 0"),
     ] {
-        let command = format!("enroll {key} {options}");
-        let error = run(&world, &command).await.unwrap_err();
-        assert!(error.contains(advice), "{options}: {error}");
+        assert_is_refused(&world, &key, &options, difference).await;
     }
-    assert_eq!(enrolled(&world, &key).await, before);
 }
 
 #[tokio::test]
@@ -99,6 +107,16 @@ async fn assert_changes_nothing(world: &World, key: &PublicKey, command: &str) {
     assert!(output.contains("nothing to change"), "{command}: {output}");
     assert!(!output.contains("observation"), "{command}: {output}");
     assert_eq!(enrolled(world, key).await, before, "{command}");
+}
+
+async fn assert_is_refused(world: &World, key: &PublicKey, options: &str, difference: &str) {
+    let before = enrolled(world, key).await;
+    let command = format!("enroll {key} {options}");
+    let error = run(world, &command).await.unwrap_err();
+
+    assert!(error.contains(difference), "{options}: {error}");
+    assert!(!error.contains("observation"), "{options}: {error}");
+    assert_eq!(enrolled(world, key).await, before, "{options}");
 }
 
 async fn enrolled(world: &World, key: &PublicKey) -> KeyPolicyReport {

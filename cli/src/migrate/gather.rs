@@ -25,6 +25,8 @@ pub struct GatheredWatermarks {
     pub imports: Vec<ImportedWatermark>,
     /// A line for the operator about each watermark that was found, ignored or filled in.
     pub lines: Vec<String>,
+    /// Reasons to doubt that the files are the signer's current ones.
+    pub warnings: Vec<String>,
     /// The keys that appear in none of the files. Empty if no files were given.
     pub not_found: Vec<PublicKeyHash>,
 }
@@ -71,6 +73,7 @@ pub fn gather(
     let mut gathered = GatheredWatermarks {
         imports: manual.to_vec(),
         lines,
+        warnings: Vec::new(),
         not_found: keys_without_watermarks(sources, keys),
     };
     gathered.add_highest(&accepted);

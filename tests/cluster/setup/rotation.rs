@@ -100,7 +100,7 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
 
 #[test]
 #[ignore = "in test-rest"]
-fn a_rotation_can_be_repeated_until_its_keys_are_retired_r54() {
+fn a_rotation_can_be_repeated_until_its_keys_are_retired() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -134,11 +134,18 @@ fn a_rotation_can_be_repeated_until_its_keys_are_retired_r54() {
         assert!(!output.contains("set consensus key"), "{output}");
     }
 
+    // Someone at a terminal may be replacing stolen keys, so they must not be told that all is well.
+    site.run(1, "key rotate new --generate")
+        .play("... already exists. ... choose another directory");
+
     // A retired key may have been compromised, so nobody must be told to register it again.
     make_active("$BAKER");
     for command in commands {
         site.fails_with(1, command, "has been retired");
     }
+    let disable = format!("key disable {} --yes", key.hash());
+    site.script(1, &disable).unwrap();
+    site.fails_with(1, commands[0], "has been retired");
     assert_eq!(site.key_file_count(1), 2);
 }
 

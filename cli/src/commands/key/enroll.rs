@@ -26,7 +26,7 @@ pub(in crate::commands) struct EnrollArgs {
     /// Multiple keys get the same first level and policy. For a companion key, use `--companion`.
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<KeyRef>,
-    /// Companion key to enroll along with a tz4 key, at the same first level
+    /// Companion key to enroll along with a tz4 key
     #[arg(long, value_name = "KEY")]
     companion: Option<KeyRef>,
     /// Start signing 30 levels above the head of this octez-node
@@ -134,7 +134,7 @@ fn print_json(enrolled: &Enrolled) -> Result<()> {
 
 fn print_summary(enrolled: &Enrolled) {
     match enrolled.committed.len() {
-        0 => output::line("nothing to change: the key is already enrolled with these settings"),
+        0 => output::line("nothing to change: already enrolled"),
         1 => print_done("the key is enrolled"),
         count => print_done(&format!("{count} keys are enrolled")),
     }

@@ -4,7 +4,7 @@
 
 mod repetition;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use node::admin::KeyReports;
 use node::config::Config;
@@ -16,6 +16,7 @@ use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, EnrolledKey, KeyRole};
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
+use self::repetition::Request;
 use super::apply::check_signature_modes;
 use super::change::nothing_changed;
 use super::defaults::authorized_keys::Syntax;
@@ -64,29 +65,29 @@ impl Enroll {
         let requested = self.requested(&reports)?;
         let keys: Vec<_> = requested.iter().map(|(key, _)| key.hash()).collect();
 
-        let uses_default_head = config.octez_node.is_some() && !self.has_first_level();
-        if uses_default_head {
-            self.head.clone_from(&config.octez_node);
-        }
-        let matching = self.matching_keys(&requested, &reports);
-        if uses_default_head {
-            let others = keys.iter().filter(|key| !matching.contains_key(key));
-            check_are_new(others, &reports)?;
+        if self.head.is_none() && self.policy.chains.is_none() && self.watermarks.is_empty() {
+            self.head = default_head(config, &keys, &reports)?;
         }
 
-        // A repeated command needs no first level, so it works even if the octez-node is down.
-        let mut enrollments = Vec::new();
-        if matching.len() < keys.len() || !self.watermarks.is_empty() {
-            let chains = match &self.head {
-                Some(head) => Some(chains_from_head(config, head).await?),
-                None => self.policy.chains.clone(),
-            };
-            let policies = self.policies(config, node, &reports, requested).await?;
-            enrollments = self.enrollments(policies, chains, &reports)?;
+        // This comes first, so that a repeated script works even if the octez-node is down.
+        let repeated = self.repeated_keys(&requested, &keys, &reports)?;
+        repeated.iter().for_each(show_existing_policy);
+        if repeated.len() == keys.len() {
+            return Ok(Enrolled {
+                keys,
+                enrollments: Vec::new(),
+                committed: Vec::new(),
+            });
         }
-        for key in matching.values() {
-            skip_if_unchanged(key, &mut enrollments);
-        }
+
+        let chains = match &self.head {
+            Some(head) => Some(chains_from_head(config, head).await?),
+            None => self.policy.chains.clone(),
+        };
+        // The other keys may inherit from a repeated one, so it is dropped only afterward.
+        let policies = self.policies(config, node, &reports, requested).await?;
+        let mut enrollments = self.enrollments(policies, chains, &reports)?;
+        enrollments.retain(|new| repeated.iter().all(|key| key.public_key != new.public_key));
 
         if keys.iter().any(|key| reports.has_share(*key)) {
             output::paragraph(&experimental_notice());
@@ -101,10 +102,6 @@ impl Enroll {
         })
     }
 
-    fn has_first_level(&self) -> bool {
-        self.head.is_some() || self.policy.chains.is_some() || !self.watermarks.is_empty()
-    }
-
     /// Returns each key with the settings that the command names for it.
     fn requested(&self, reports: &KeyReports) -> Result<Vec<(PublicKey, Edit)>> {
         let mut policies = vec![self.policy.clone(); self.keys.len()];
@@ -116,22 +113,51 @@ impl Enroll {
             .collect())
     }
 
-    /// Returns the keys that are already enabled with the requested settings.
-    fn matching_keys(
+    /// Returns the requested keys that are already enabled, and fails if one would have to change.
+    fn repeated_keys(
         &self,
         requested: &[(PublicKey, Edit)],
+        hashes: &[PublicKeyHash],
         reports: &KeyReports,
-    ) -> BTreeMap<PublicKeyHash, EnrolledKey> {
-        let head_chain = self.head.as_ref().map(OctezNode::chain);
-        let matching = requested.iter().filter_map(|(public_key, named)| {
-            let key = reports.enrolled_key(public_key.hash())?;
-            let is_match = self
-                .generation
-                .is_none_or(|expected| expected == key.generation)
-                && repetition::has_settings(&key, named, head_chain);
-            is_match.then(|| (public_key.hash(), key))
-        });
-        matching.collect()
+    ) -> Result<Vec<EnrolledKey>> {
+        let mut repeated = Vec::new();
+        for (public_key, settings) in requested {
+            if let Some(key) = reports.enrolled_key(public_key.hash())
+                && !key.is_stopped()
+            {
+                self.request_for(&key, settings.clone(), hashes)?
+                    .check_is_repetition(&key)?;
+                repeated.push(key);
+            }
+        }
+        Ok(repeated)
+    }
+
+    fn request_for(
+        &self,
+        key: &EnrolledKey,
+        mut settings: Edit,
+        hashes: &[PublicKeyHash],
+    ) -> Result<Request> {
+        // An earlier run has already turned the chain head into the key's first level.
+        if self.head.is_some() {
+            settings.chains = Some(key.policy.chains.clone());
+        }
+
+        let imports =
+            watermark_sources::gather(&self.watermarks, hashes, settings.chains.as_ref(), now())
+                .map_err(nothing_changed)?
+                .imports;
+        if settings.chains.is_none() && !imports.is_empty() {
+            settings.chains = Some(chains_from_imports(&imports)?);
+        }
+
+        Ok(Request {
+            settings,
+            head_chain: self.head.as_ref().map(OctezNode::chain),
+            imports,
+            generation: self.generation,
+        })
     }
 
     /// Resolves the requested keys. The companion key, if any, comes last.
@@ -213,6 +239,9 @@ impl Enroll {
 
         let gathered = watermark_sources::gather(&self.watermarks, &hashes, chains.as_ref(), now())
             .map_err(nothing_changed)?;
+        for warning in &gathered.warnings {
+            output::danger(warning);
+        }
         check_watermarks_found(&gathered.not_found, companion)?;
         for line in &gathered.lines {
             output::paragraph(line);
@@ -259,9 +288,6 @@ impl Enroll {
         reports: &KeyReports,
         mut steps: Vec<Step>,
     ) -> Result<Vec<Committed>> {
-        if steps.is_empty() {
-            return Ok(Vec::new());
-        }
         // Each key is committed separately, so a refusal could leave only some of them enrolled. A
         // single step needs no dry run, because its refusal changes nothing.
         if steps.len() > 1 {
@@ -317,43 +343,41 @@ impl Enroll {
     }
 }
 
-/// Only new keys get the default head. Enrolling a key again resets its policy, so the operator most
-/// likely wants another command.
-fn check_are_new<'a>(
-    mut keys: impl Iterator<Item = &'a PublicKeyHash>,
+/// A disabled key gets no default. Enrolling it again resets its policy, so the operator most likely
+/// wants another command.
+fn default_head(
+    config: &Config,
+    keys: &[PublicKeyHash],
     reports: &KeyReports,
-) -> Result<()> {
-    let Some(key) = keys.find_map(|key| reports.enrolled_key(*key)) else {
-        return Ok(());
+) -> Result<Option<OctezNode>> {
+    let Some(octez_node) = &config.octez_node else {
+        return Ok(None);
     };
 
-    let hash = key.public_key.hash();
-    let message = if key.is_stopped() {
-        format!(
-            "{hash} is already enrolled, but disabled; use `quorate key enable` to resume signing. \
-             To replace its policy instead, pass `--head`, `--watermarks` or `--chain`"
-        )
-    } else {
-        format!(
-            "{hash} is already enrolled with other settings, which `quorate key list` shows; change \
-             them with `quorate key edit`"
-        )
-    };
-    Err(ExitError::new(Exit::Config, message))
+    for key in keys {
+        if reports
+            .enrolled_key(*key)
+            .is_some_and(|key| key.is_stopped())
+        {
+            return Err(ExitError::new(
+                Exit::Config,
+                format!(
+                    "{key} is already enrolled, but disabled; use `quorate key enable` to resume \
+                     signing. To replace its policy instead, pass `--head`, `--watermarks` or \
+                     `--chain`"
+                ),
+            ));
+        }
+    }
+    Ok(Some(octez_node.clone()))
 }
 
-/// Leaves out a key that has the requested settings, unless it lacks one of the watermarks. It may
-/// have more permissions than the command names, so the operator gets to see them.
-fn skip_if_unchanged(key: &EnrolledKey, enrollments: &mut Vec<Enrollment>) {
-    let is_for_key = |wanted: &Enrollment| wanted.public_key == key.public_key;
-    let wanted = enrollments.iter().filter(|wanted| is_for_key(wanted));
-    let mut imports = wanted.flat_map(|wanted| &wanted.imports);
-    if !imports.all(|import| repetition::has_watermark(key, import)) {
-        return;
-    }
-
-    enrollments.retain(|wanted| !is_for_key(wanted));
-    output::paragraph(&format!("{} is already enrolled:", key.public_key.hash()));
+/// The key may differ from what the operator expects, in the settings that the command omits.
+fn show_existing_policy(key: &EnrolledKey) {
+    output::paragraph(&format!(
+        "{} is already enrolled, and keeps this policy unless you use `quorate key edit`:",
+        key.public_key.hash()
+    ));
     for line in describe::policy(&key.policy) {
         output::paragraph(&line);
     }

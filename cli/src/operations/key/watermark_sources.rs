@@ -14,7 +14,6 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
 use crate::local::signer_files::{self, SignerFile};
 use crate::migrate::{self, Content, ForeignWatermark, GatheredWatermarks};
-use crate::ui::output;
 
 /// A baker's file that is older than this is probably a copy, or from the wrong wallet.
 const STALE_S: u64 = 3600;
@@ -91,14 +90,17 @@ pub(crate) fn gather(
     now: SystemTime,
 ) -> Result<GatheredWatermarks, String> {
     let mut collected = Collected::default();
+    let mut warnings = Vec::new();
     let mut errors = Vec::new();
     for source in sources {
         match source {
             WatermarkSource::Manual(import) => collected.manual.push(import.clone()),
-            WatermarkSource::Files(format, path) => match format.read(path, keys, chains, now) {
-                Ok(content) => collected.add(*format, path, content),
-                Err(error) => errors.push(error),
-            },
+            WatermarkSource::Files(format, path) => {
+                match format.read(path, keys, chains, now, &mut warnings) {
+                    Ok(content) => collected.add(*format, path, content),
+                    Err(error) => errors.push(error),
+                }
+            }
         }
     }
 
@@ -109,6 +111,7 @@ pub(crate) fn gather(
 
     let mut gathered = migrate::gather(&collected.by_path, keys, &collected.manual, chains)?;
     gathered.lines.extend(collected.reminders);
+    gathered.warnings = warnings;
     Ok(gathered)
 }
 
@@ -227,6 +230,7 @@ impl SignerFormat {
         keys: &[PublicKeyHash],
         chains: Option<&Chains>,
         now: SystemTime,
+        warnings: &mut Vec<String>,
     ) -> Result<Content, String> {
         let watermarks =
             match self {
@@ -244,7 +248,7 @@ impl SignerFormat {
                 }
                 Self::OctezBaker => {
                     let files = signer_files::read_octez_baker(path, now)?;
-                    warn_if_stale(path, &files, now);
+                    warnings.extend(stale_file_warnings(path, &files, now));
                     migrate::collect_all_errors(files.iter().map(|(chain, file)| {
                         migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
                     }))
@@ -280,21 +284,27 @@ fn exported_rows(
 }
 
 /// Warns about each chain whose files are all old, however recent those of other chains are.
-fn warn_if_stale(path: &Path, files: &[(ChainId, SignerFile)], now: SystemTime) {
+fn stale_file_warnings(
+    path: &Path,
+    files: &[(ChainId, SignerFile)],
+    now: SystemTime,
+) -> Vec<String> {
     let mut newest = BTreeMap::new();
     for (chain, file) in files {
         let age_s = newest.entry(chain).or_insert(u64::MAX);
         *age_s = file.age_s(now).min(*age_s);
     }
 
-    for (chain, age_s) in newest.into_iter().filter(|(_, age_s)| *age_s > STALE_S) {
-        output::danger(&format!(
+    let stale = newest.into_iter().filter(|(_, age_s)| *age_s > STALE_S);
+    let warnings = stale.map(|(chain, age_s)| {
+        format!(
             "{}: this baker has signed nothing for {} on {chain}. If the key has signed there \
              since then, this is an old copy or another wallet; use the right one, or `--head`",
             path.display(),
             duration(age_s)
-        ));
-    }
+        )
+    });
+    warnings.collect()
 }
 
 #[cfg(test)]

@@ -108,8 +108,8 @@ async fn must_choose(machine: &Machine, reports: &KeyReports, prompt: Prompt) ->
     are_needed(&machine.admin_client()?).await
 }
 
-/// These commands never edit a policy, so they refuse an `--authorized-key` that one of the
-/// `baking_keys` was enrolled without.
+/// `setup` and `key rotate` never edit a policy, so they refuse an `--authorized-key` that one of
+/// the enrolled `baking_keys` doesn't accept.
 pub(crate) fn check_not_ignored(
     given: &[Option<PublicKey>],
     baking_keys: &[PublicKeyHash],
@@ -138,7 +138,7 @@ pub(crate) fn check_not_ignored(
     }
     Err(ExitError::failed(format!(
         "your keys are already enrolled. To add this authorized key, run `quorate key edit KEY \
-         --add-authorized-key {key}` for each."
+         --add-authorized-key {key}` for each. If you have revoked it, update this command instead."
     )))
 }
 

@@ -14,7 +14,7 @@ use rules::policy::can_bake_safely;
 use rules::state::KeyRole;
 use serde_json::json;
 use status::phrasing::join_with_and;
-use status::{DelegateKey, manual};
+use status::{DelegateKey, KeyHistory, manual};
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
 use super::baker::Baker;
@@ -80,15 +80,18 @@ impl Rotate {
 
         let mut new_keys = self.enroll(machine, octez_node, baker.clone()).await?;
         new_keys.retain(|key| !is_active(*key, &baker));
+        if new_keys.is_empty() {
+            output::line(
+                "nothing to change: your baker already uses these keys. To replace them, generate \
+                 new ones in another directory",
+            );
+            return Ok(());
+        }
 
         // The operator must not register a key that has no failover, so we show the next steps only
         // once every node has the keys.
         let finish = async {
             send::send_and_report(machine, self.prompt).await?;
-            if new_keys.is_empty() {
-                output::line("nothing to change: your baker already uses these keys");
-                return Ok(());
-            }
             register::show_steps(machine, baker.address, &new_keys).await
         };
         finish.await.map_err(|error| self.with_resume_advice(error))
@@ -159,10 +162,13 @@ impl Rotate {
         if !self.generate {
             return self.read_keys();
         }
-        if self.has_copy()? {
+        // At a terminal, the operator wants new keys, and has most likely reused a directory.
+        if !self.prompt.is_attended() && disk::exists(&self.copy_path())? {
             return self.read_keys_of_finished_run(machine).await;
         }
 
+        // Fail before asking any more questions if the keys could not be saved.
+        self.unused_path()?;
         offline_copy::warn_if_at_risk(&self.wallet, &machine.config()?.data_dir);
         generate_keys()
     }
@@ -171,7 +177,7 @@ impl Rotate {
     /// generated ones, because another signer may have them.
     async fn read_keys_of_finished_run(&self, machine: &Machine) -> Result<Vec<NewKey>> {
         output::warning(&format!(
-            "no keys are generated, because {} already exists. For new keys, choose another \
+            "not generating keys, because {} already exists. For new keys, choose another \
              directory.",
             self.copy_path().display()
         ));
@@ -207,15 +213,23 @@ impl Rotate {
         self.prompt.require(&question, "nothing was changed.")
     }
 
-    /// Returns where generated keys are saved.
     fn copy_path(&self) -> PathBuf {
         self.wallet.join("secret_keys")
     }
 
-    fn has_copy(&self) -> Result<bool> {
+    /// Returns where to save generated keys, unless that would overwrite earlier ones.
+    fn unused_path(&self) -> Result<PathBuf> {
         let path = self.copy_path();
         user::check_links(&path)?;
-        Ok(disk::exists(&path)?)
+        if disk::exists(&path)? {
+            let message = format!(
+                "{} already exists. To use its keys, omit `--generate`. Otherwise, choose another \
+                 directory",
+                path.display()
+            );
+            return Err(ExitError::new(Exit::Config, message));
+        }
+        Ok(path)
     }
 
     /// Writes the operator's offline copy, in the format of an Octez wallet's `secret_keys`.
@@ -229,14 +243,7 @@ impl Rotate {
         }
 
         // The storage may have been mounted while we were asking questions.
-        let path = self.copy_path();
-        if self.has_copy()? {
-            let message = format!(
-                "{} already exists. Choose another directory",
-                path.display()
-            );
-            return Err(ExitError::new(Exit::Config, message));
-        }
+        let path = self.unused_path()?;
         disk::create_dir(&self.wallet)?;
         let text = format!("{:#}\n", json!(entries));
         disk::write_atomically(&path, &[text.as_bytes()])?;
@@ -336,19 +343,21 @@ fn objection_to_key(
     // A new key normally isn't enrolled. If an earlier run has enrolled it, we can repeat the
     // remaining steps as long as it is enabled in the same role.
     let enrolled = enrolled?;
+
+    // The baker may have replaced the key because it was compromised, so it must never return.
+    let has_signed = enrolled
+        .to_own_key(key.hash)
+        .is_some_and(|own| own.history == KeyHistory::Signed);
+    if has_signed && !baker.hashes().contains(&key.hash) {
+        return Some(
+            "has been retired, so don't use it again. For new keys, choose another directory",
+        );
+    }
     if !enrolled.enabled {
         return Some("has been disabled. Generate a new key, or run `quorate key enable`");
     }
     if enrolled.policy.role != key.role {
         return Some("is already enrolled with a different role");
-    }
-
-    // The baker may have replaced the key because it was compromised.
-    let has_signed = enrolled
-        .to_own_key(key.hash)
-        .is_some_and(|own| !own.may_be_new());
-    if has_signed && !baker.hashes().contains(&key.hash) {
-        return Some("has been retired. Generate new keys in another directory");
     }
     None
 }
