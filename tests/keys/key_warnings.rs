@@ -74,9 +74,20 @@ async fn a_tz4_key_needs_its_companion_key() {
         make_stale();
     }
 
-    // Nothing is enrolled if one of two keys is refused.
-    let second = format!("enroll --chain {CHAIN}=10 {other}");
-    let output = run_key_command(&world, &format!("{second} --companion {companion} --yes")).await;
+    // A baker that signs through Quorate keeps updating its own files.
+    let modified = std::time::SystemTime::now();
+    fs::File::open(&file)
+        .unwrap()
+        .set_modified(modified)
+        .unwrap();
+    let output = run_key_command(&world, &enroll_both).await;
+    assert_contains(&output, "omit `--watermarks`");
+
+    // Nothing is enrolled if one of two keys is refused, as a tz1 companion key is.
+    let second = format!("enroll --chain {CHAIN}=9 {other}");
+    let tz1 = import_new_key(&world, Curve::Ed25519).await.hash();
+    let output = run_key_command(&world, &format!("{second} {tz1} --role companion --yes")).await;
+    assert_contains(&output, &format!("enroll {tz1}: "));
     assert_contains(&output, "nothing was changed");
     assert_contains(&run_key_command(&world, &second).await, missing);
     let output = run_key_command(&world, &format!("disable {}", companion.hash())).await;

@@ -20,8 +20,8 @@ pub(in crate::commands) struct RotateArgs {
     wallet: PathBuf,
     /// Generate both keys, and save an encrypted copy in DIR
     ///
-    /// Use a new DIR for each rotation. A script can repeat the command for as long as the copy is
-    /// still there, and then gets no new keys.
+    /// Use a new DIR for each rotation. With `--yes`, repeating the command reuses the keys in DIR.
+    /// If you have moved that copy, it generates another pair.
     #[arg(long)]
     generate: bool,
     /// Address of your baker. Default: the one in node.toml

@@ -120,44 +120,48 @@ impl Enroll {
         hashes: &[PublicKeyHash],
         reports: &KeyReports,
     ) -> Result<Vec<EnrolledKey>> {
-        let mut repeated = Vec::new();
-        for (public_key, settings) in requested {
-            if let Some(key) = reports.enrolled_key(public_key.hash())
-                && !key.is_stopped()
-            {
-                self.request_for(&key, settings.clone(), hashes)?
-                    .check_is_repetition(&key)?;
-                repeated.push(key);
-            }
-        }
-        Ok(repeated)
-    }
+        let enabled: Vec<_> = requested
+            .iter()
+            .filter_map(|(key, settings)| Some((reports.enrolled_key(key.hash())?, settings)))
+            .filter(|(key, _)| !key.is_stopped())
+            .collect();
+        let Some((first, _)) = enabled.first() else {
+            return Ok(Vec::new());
+        };
 
-    fn request_for(
-        &self,
-        key: &EnrolledKey,
-        mut settings: Edit,
-        hashes: &[PublicKeyHash],
-    ) -> Result<Request> {
-        // An earlier run has already turned the chain head into the key's first level.
-        if self.head.is_some() {
-            settings.chains = Some(key.policy.chains.clone());
-        }
+        // An earlier run has already turned the chain head into a first level.
+        let chains = match &self.head {
+            Some(_) => Some(&first.policy.chains),
+            None => self.policy.chains.as_ref(),
+        };
+        let imports = watermark_sources::gather(&self.watermarks, hashes, chains, now())
+            .map_err(|error| {
+                nothing_changed(format!(
+                    "{} is already enrolled, but these files can't be checked against it. If they \
+                     belong to the baker that now signs through Quorate, omit `--watermarks`.\n\
+                     {error}",
+                    first.public_key.hash()
+                ))
+            })?
+            .imports;
+        let chains = match chains {
+            None if !imports.is_empty() => Some(chains_from_imports(&imports)?),
+            None | Some(_) => self.policy.chains.clone(),
+        };
 
-        let imports =
-            watermark_sources::gather(&self.watermarks, hashes, settings.chains.as_ref(), now())
-                .map_err(nothing_changed)?
-                .imports;
-        if settings.chains.is_none() && !imports.is_empty() {
-            settings.chains = Some(chains_from_imports(&imports)?);
+        for (key, settings) in &enabled {
+            let request = Request {
+                settings: Edit {
+                    chains: chains.clone(),
+                    ..Edit::clone(settings)
+                },
+                head_chain: self.head.as_ref().map(OctezNode::chain),
+                imports: &imports,
+                generation: self.generation,
+            };
+            request.check_is_repetition(key)?;
         }
-
-        Ok(Request {
-            settings,
-            head_chain: self.head.as_ref().map(OctezNode::chain),
-            imports,
-            generation: self.generation,
-        })
+        Ok(enabled.into_iter().map(|(key, _)| key).collect())
     }
 
     /// Resolves the requested keys. The companion key, if any, comes last.
@@ -272,7 +276,6 @@ impl Enroll {
     fn companion_policy(&self) -> Edit {
         Edit {
             role: Some(KeyRole::Companion),
-            chains: self.policy.chains.clone(),
             signatures: self.policy.signatures,
             authorized_keys: self.policy.authorized_keys.clone(),
             ..Edit::default()
@@ -288,8 +291,7 @@ impl Enroll {
         reports: &KeyReports,
         mut steps: Vec<Step>,
     ) -> Result<Vec<Committed>> {
-        // Each key is committed separately, so a refusal could leave only some of them enrolled. A
-        // single step needs no dry run, because its refusal changes nothing.
+        // Keys are enrolled all together or not at all, so say up front which ones stand in the way.
         if steps.len() > 1 {
             plan::check(reports, &steps).map_err(nothing_changed)?;
         }

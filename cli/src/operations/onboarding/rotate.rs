@@ -80,18 +80,18 @@ impl Rotate {
 
         let mut new_keys = self.enroll(machine, octez_node, baker.clone()).await?;
         new_keys.retain(|key| !is_active(*key, &baker));
-        if new_keys.is_empty() {
-            output::line(
-                "nothing to change: your baker already uses these keys. To replace them, generate \
-                 new ones in another directory",
-            );
-            return Ok(());
-        }
 
         // The operator must not register a key that has no failover, so we show the next steps only
         // once every node has the keys.
         let finish = async {
             send::send_and_report(machine, self.prompt).await?;
+            if new_keys.is_empty() {
+                output::line(
+                    "nothing to change: your baker already uses these keys. To replace them, \
+                     generate new ones in another directory",
+                );
+                return Ok(());
+            }
             register::show_steps(machine, baker.address, &new_keys).await
         };
         finish.await.map_err(|error| self.with_resume_advice(error))
@@ -162,7 +162,7 @@ impl Rotate {
         if !self.generate {
             return self.read_keys();
         }
-        // At a terminal, the operator wants new keys, and has most likely reused a directory.
+        // Only a script repeats itself. An operator wants new keys, and has reused a directory.
         if !self.prompt.is_attended() && disk::exists(&self.copy_path())? {
             return self.read_keys_of_finished_run(machine).await;
         }

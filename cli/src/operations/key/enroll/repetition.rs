@@ -17,15 +17,15 @@ const FIRST_GENERATION: u64 = 1;
 
 /// What a command asks for one key, without any defaults. Omitted settings aren't compared, because a
 /// later line of the same script may have changed them.
-pub(super) struct Request {
+pub(super) struct Request<'a> {
     pub(super) settings: Edit,
     /// The chain whose head would determine the first level.
     pub(super) head_chain: Option<ChainId>,
-    pub(super) imports: Vec<ImportedWatermark>,
+    pub(super) imports: &'a [ImportedWatermark],
     pub(super) generation: Option<u64>,
 }
 
-impl Request {
+impl Request<'_> {
     /// Fails with the first difference between this request and the enabled `key`.
     pub(super) fn check_is_repetition(&self, key: &EnrolledKey) -> Result<()> {
         let Some(difference) = self.difference(key) else {
