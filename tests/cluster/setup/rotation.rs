@@ -130,7 +130,7 @@ fn a_rotation_can_be_repeated_until_its_keys_are_retired() {
     assert!(site.signs_with(key, 1, 8_012_375));
     for command in commands {
         let output = site.script(1, command).unwrap();
-        assert!(output.contains("nothing to change"), "{output}");
+        assert!(output.contains("nothing to register"), "{output}");
         assert!(!output.contains("set consensus key"), "{output}");
     }
 

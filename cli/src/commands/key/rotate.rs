@@ -21,7 +21,7 @@ pub(in crate::commands) struct RotateArgs {
     /// Generate both keys, and save an encrypted copy in DIR
     ///
     /// Use a new DIR for each rotation. With `--yes`, repeating the command reuses the keys in DIR.
-    /// If you have moved that copy, it generates another pair.
+    /// If you have moved that copy, Quorate generates another pair.
     #[arg(long)]
     generate: bool,
     /// Address of your baker. Default: the one in node.toml

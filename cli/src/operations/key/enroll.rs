@@ -291,7 +291,7 @@ impl Enroll {
         reports: &KeyReports,
         mut steps: Vec<Step>,
     ) -> Result<Vec<Committed>> {
-        // Keys are enrolled all together or not at all, so say up front which ones stand in the way.
+        // One refused key stops the whole command, so name each one before asking for confirmation.
         if steps.len() > 1 {
             plan::check(reports, &steps).map_err(nothing_changed)?;
         }

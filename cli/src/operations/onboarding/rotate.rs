@@ -87,8 +87,8 @@ impl Rotate {
             send::send_and_report(machine, self.prompt).await?;
             if new_keys.is_empty() {
                 output::line(
-                    "nothing to change: your baker already uses these keys. To replace them, \
-                     generate new ones in another directory",
+                    "Your baker already uses these keys, so there is nothing to register. To \
+                     replace them, generate new ones in another directory.",
                 );
                 return Ok(());
             }
@@ -151,8 +151,7 @@ impl Rotate {
     /// Once the keys are saved, generating another pair would leave the first one half enrolled.
     fn with_resume_advice(&self, mut error: ExitError) -> ExitError {
         error.message.push_str(&format!(
-            "\nThen run this command again with the keys in {} (without `--generate`), to see the \
-             next steps.",
+            "\nThen run this command again with the keys in {} (without `--generate`), to finish.",
             self.wallet.display()
         ));
         error
