@@ -176,6 +176,8 @@ fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
         .unwrap();
     let secret = SecretKey::generate(Curve::P256).unwrap();
     site.write(1, "encrypted", &secret.encrypt(b"x").unwrap().to_string());
+    // Repeating the enrollment of an enabled key wouldn't read the chain head.
+    site.script(1, "key disable $BAKER --yes").unwrap();
 
     for (args, expected) in [
         ("cluster status", "Fault tolerance"),

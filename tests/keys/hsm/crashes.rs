@@ -82,13 +82,18 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
             "--yes",
         ];
 
-        for id in [1, 2] {
-            for args in [&set_deterministic_args(&hash)[..], &enroll] {
+        let assert_is_refused = async |args: &[&str]| {
+            for id in [1, 2] {
                 let (succeeded, output) = world.run_command(id, args).await;
                 assert!(!succeeded && output.contains("n1 has"), "{output}");
                 assert!(output.contains("--signatures recorded"), "{output}");
             }
-        }
+        };
+        assert_is_refused(&set_deterministic_args(&hash)).await;
+
+        // Only a disabled key can be enrolled with other settings.
+        world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
+        assert_is_refused(&enroll).await;
     }
 }
 
