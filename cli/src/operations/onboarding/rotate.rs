@@ -151,7 +151,7 @@ impl Rotate {
     /// Once the keys are saved, generating another pair would leave the first one half enrolled.
     fn with_resume_advice(&self, mut error: ExitError) -> ExitError {
         error.message.push_str(&format!(
-            "\nThen run this command again with the keys in {} (without `--generate`), to finish.",
+            "\nThen run this command again, and use the keys in {} instead of generating new ones.",
             self.wallet.display()
         ));
         error
