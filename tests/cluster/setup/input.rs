@@ -176,11 +176,19 @@ fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
         .unwrap();
     let secret = SecretKey::generate(Curve::P256).unwrap();
     site.write(1, "encrypted", &secret.encrypt(b"x").unwrap().to_string());
+
+    let assert_is_sanitized = |args: &str, expected: &str| {
+        let (Ok(output) | Err(output)) = site.script(1, args);
+        assert!(
+            output.contains(expected) && !is_unescaped(&output),
+            "{args}: {output}"
+        );
+    };
+    assert_is_sanitized("cluster status", "Fault tolerance");
+
     // Repeating the enrollment of an enabled key wouldn't read the chain head.
     site.script(1, "key disable $BAKER --yes").unwrap();
-
     for (args, expected) in [
-        ("cluster status", "Fault tolerance"),
         (
             "key enroll $BAKER --head http://10.0.0.10:8732 --yes",
             "state: a MARK",
@@ -195,11 +203,7 @@ fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
             "`chmod go-rwx 'my password'`",
         ),
     ] {
-        let (Ok(output) | Err(output)) = site.script(1, args);
-        assert!(
-            output.contains(expected) && !is_unescaped(&output),
-            "{args}: {output}"
-        );
+        assert_is_sanitized(args, expected);
     }
     assert!(!is_unescaped(&site.sh(1, "cat node.log").unwrap()));
 }
