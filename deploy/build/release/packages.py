@@ -13,7 +13,7 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 
 from materials import IN_IMAGE, licenses, version
-from program import Program, run
+from program import CPUS, Program, run
 
 # The content of each path. A path that ends with a slash is an empty directory.
 Files = dict[str, bytes]
@@ -114,8 +114,9 @@ def image(native: Program, files: Files, out: Path) -> None:
     """Writes an archive for `docker load`. It uses no base image, because a changing base would break reproducibility."""
     # For compose.yaml, kubernetes.yaml, `kubectl cp`, and commands as root.
     tools = ["/bin/sh", "/bin/cat", "/bin/sleep", "/bin/tar", "/usr/bin/id"]
-    # `LD_PRELOAD` and `LD_LIBRARY_PATH` would bring other libraries into the image.
-    libraries = re.findall(r"(/\S+) \(0x", run("ldd", native.path, *tools, env={}))
+    # Take only the distribution's libraries. The caller's environment and the loader's cache can both prefer others.
+    loader_settings = {"LD_LIBRARY_PATH": f"/lib/{CPUS[native.arch]}-linux-gnu"}
+    libraries = re.findall(r"(/\S+) \(0x", run("ldd", native.path, *tools, env=loader_settings))
     notices = [f"/usr/share/doc/{name}/copyright" for name in IN_IMAGE]
     notices += [f"/usr/share/common-licenses/{name}" for name in ("GPL-2", "GPL-3", "LGPL-2.1", "MPL-2.0")]
     # Avoid the bundle in /etc, which includes any CAs added locally on the build machine.

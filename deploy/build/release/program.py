@@ -53,16 +53,16 @@ class Program:
     def build(arch: str) -> "Program":
         env = {name: value for name, value in os.environ.items() if not OWN_SETTINGS.fullmatch(name)}
         flags = [f"--remap-path-prefix={old}={new}" for old, new in neutral_paths().items()]
-        cross = {}
         if arch != NATIVE:
             subprocess.run(["deploy/prerequisites.sh", "cross", CPUS[arch]], check=True)
-            cross = {"CXX": f"{CPUS[arch]}-linux-gnu-g++"}
-            flags.append(f"-Clinker={CPUS[arch]}-linux-gnu-gcc")
+        # These names select the distribution's own GCC. Plain `gcc` may be a newer one, whose runtime the supported systems lack.
+        gcc, gxx = f"{CPUS[arch]}-linux-gnu-gcc", f"{CPUS[arch]}-linux-gnu-g++"
         print(f"compiling for {arch}; the first build takes 15 to 30 minutes on 2 cores", flush=True)
         env |= {
-            "ROCKSDB_LIB_DIR": run("deploy/rocksdb.sh", env=env | cross),
+            "ROCKSDB_LIB_DIR": run("deploy/rocksdb.sh", env=env | {"CXX": gxx}),
             # These replace those in .cargo/config.toml.
-            "CARGO_ENCODED_RUSTFLAGS": "\x1f".join([*flags, "--cfg=tokio_unstable", "-Cstrip=symbols"]),
+            "CARGO_ENCODED_RUSTFLAGS": "\x1f".join([*flags, f"-Clinker={gcc}", "--cfg=tokio_unstable", "-Cstrip=symbols"]),
+            f"CC_{target(arch)}": gcc,
             "CC_SHELL_ESCAPED_FLAGS": "1",
             "CFLAGS": shlex.join(f"-ffile-prefix-map={old}={new}" for old, new in neutral_paths().items()),
         }
