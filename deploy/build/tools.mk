@@ -1,16 +1,16 @@
 # The linters and other tools, each at a pinned version. The Makefile includes this file.
 
-CARGO_DENY_VERSION := 0.20.2
+CARGO_DENY_VERSION := 0.22.3
 CARGO_DENY := $(CACHE)/tools/bin/cargo-deny
 CARGO_MUTANTS_VERSION := 27.1.0
 CARGO_MUTANTS := $(CACHE)/tools/bin/cargo-mutants
-ACTIONLINT_VERSION := 1.7.1
+ACTIONLINT_VERSION := 1.7.12
 ACTIONLINT := $(CACHE)/tools/actionlint-$(ACTIONLINT_VERSION)/actionlint
 RUFF_VERSION := 0.17.8
 RUFF := $(CACHE)/tools/ruff-$(RUFF_VERSION)/bin/ruff
 MYPY_VERSION := 2.5.0
 MYPY := $(CACHE)/tools/mypy-$(MYPY_VERSION)
-ANSIBLE_LINT_VERSION := 26.11.0
+ANSIBLE_LINT_VERSION := 26.11.1
 ANSIBLE_LINT := $(CACHE)/tools/ansible-lint-$(ANSIBLE_LINT_VERSION)
 
 .PHONY: tools
