@@ -102,10 +102,10 @@ fn taquito_makes_the_committed_cases() {
 fn install() -> TempDir {
     let version_check = [
         "-e",
-        "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)",
+        "process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)",
     ];
     let status = test_kit::command("node").args(version_check).status();
-    test_kit::require("Node.js 18 or later", status.unwrap().success());
+    test_kit::require("Node.js 26 or later", status.unwrap().success());
 
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("../taquito/package-lock.json"));

@@ -2,20 +2,19 @@
 
 import assert from 'node:assert/strict';
 import { createHash, hkdfSync, pbkdf2Sync } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import { bls12_381 } from '@noble/curves/bls12-381';
-import { p256 } from '@noble/curves/p256';
-import { secp256k1 } from '@noble/curves/secp256k1';
-import blake2b from '@stablelib/blake2b';
-import nacl from '@stablelib/nacl';
+import { bls12_381 } from '@noble/curves/bls12-381.js';
+import { p256 } from '@noble/curves/nist.js';
+import { secp256k1 } from '@noble/curves/secp256k1.js';
+import * as blake2b from '@stablelib/blake2b';
+import * as nacl from '@stablelib/nacl';
 import forging from '@taquito/local-forging';
 import signing from '@taquito/signer';
 import utils from '@taquito/utils';
+import chains from './chains.json' with { type: 'json' };
 import { TAGS, consensusOperation, header, hex, int, raw, sized } from './octez.mjs';
 
 const { InMemorySigner } = signing;
 const { PrefixV2: Prefix } = utils;
-const chains = JSON.parse(readFileSync(new URL('chains.json', import.meta.url)));
 
 const bytes = (digits) => Buffer.from(digits, 'hex');
 const base58 = (digits, prefix) => utils.b58Encode(bytes(digits), prefix);
@@ -63,7 +62,7 @@ for (const [curve, { ecdsa }] of Object.entries(CURVES)) {
   const seeds = [arbitrary(`${curve} a`), arbitrary(`${curve} b`), `00${arbitrary(`${curve} c`).slice(2)}`];
   // An encoder can lose the leading zero of x or y.
   for (const at of ecdsa ? [1, 33] : []) {
-    seeds.push(await first((n) => arbitrary(`${curve} ${n}`), (seed) => ecdsa.getPublicKey(seed, false)[at] === 0));
+    seeds.push(await first((n) => arbitrary(`${curve} ${n}`), (seed) => ecdsa.getPublicKey(bytes(seed), false)[at] === 0));
   }
   keys[curve] = await Promise.all(seeds.map((seed) => newKey(curve, seed)));
 }
@@ -231,7 +230,7 @@ for (const [curve, [key, ...others]] of Object.entries(keys)) {
     const short = await first((n) => sign(key, `03${int(2, n)}`), (made) => made.signature_raw_hex.startsWith('00', at));
     add('signatures', short);
     const low = short.signature_raw_hex;
-    const high = low.slice(0, 64) + int(32, ecdsa.CURVE.n - BigInt(`0x${low.slice(64)}`));
+    const high = low.slice(0, 64) + int(32, ecdsa.Point.Fn.ORDER - BigInt(`0x${low.slice(64)}`));
     // Octez accepts a high s only for tz3, as the block of Parisnet shows.
     add('twins', { curve, public_key: key.public_key, message_hex: short.message_hex, low, high, high_verifies: curve === 'p256' });
   }
