@@ -14,7 +14,7 @@ permissions:
 
 env:
   # The same as in the image below, and in docs/reference/packages.md.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   test:
@@ -27,6 +27,9 @@ jobs:
           # The tests compile the previous release.
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version-file: tests/taquito/package.json
       - run: make ci
 
   # The README promises every later version of Rust, so this follows it with the newest.
@@ -41,6 +44,9 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version-file: tests/taquito/package.json
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: make demo test
 
@@ -61,7 +67,7 @@ jobs:
     needs: [test, audit]
     runs-on: ubuntu-24.04
     # Debian 12, because a program from a newer system needs a newer libc. Add its digest before the first release.
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     timeout-minutes: 60
     permissions:
       contents: write

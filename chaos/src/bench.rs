@@ -94,7 +94,6 @@ type Error = Box<dyn std::error::Error>;
 
 /// Runs the benchmark. Call it on the main thread, because the kernel kills the nodes when the
 /// thread that started them exits.
-#[must_use]
 pub fn run(args: &Args) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -85,7 +85,6 @@ pub struct Args {
 }
 
 /// Plays the given steps, or those that the seeds generate.
-#[must_use]
 pub fn run(args: &Args) -> ExitCode {
     match try_run(args) {
         Ok(true) => ExitCode::SUCCESS,

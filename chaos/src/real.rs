@@ -84,7 +84,6 @@ pub struct LongArgs {
 
 /// Repeats scenarios with new seeds, or runs the soak test. Like [`run`], it must be called on the
 /// main thread.
-#[must_use]
 pub fn long(args: &LongArgs) -> ExitCode {
     let Some(earlier) = &args.soak_from else {
         return run_rounds(&args.args, Some(args.limit));
@@ -98,7 +97,6 @@ pub fn long(args: &LongArgs) -> ExitCode {
 
 /// Runs each scenario once. It must be called on the main thread, because the kernel kills a node
 /// when the thread that started it exits.
-#[must_use]
 pub fn run(args: &Args) -> ExitCode {
     run_rounds(args, None)
 }

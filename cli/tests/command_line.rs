@@ -123,7 +123,7 @@ fn no_secret_is_in_arguments_output_or_logs_r32() {
     let secret_text = secret.reveal();
 
     let mut printed = text(&test_dir.run(&["init"]));
-    let imported = test_dir.import(&format!("unencrypted:{}\n", &*secret_text));
+    let imported = test_dir.import(&format!("unencrypted:{}\n", *secret_text));
     assert!(imported.status.success(), "{}", text(&imported));
     printed.push_str(&text(&imported));
 

@@ -30,11 +30,6 @@ pub(crate) struct Access {
     pub(crate) gid: u32,
 }
 
-/// Extracts the permission bits from a mode that may also contain the file type.
-pub(crate) fn permission_bits(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0)
-}
-
 /// An inode as it was created, which is all that remains if only its directory entry survives.
 #[derive(Clone, Debug)]
 pub(crate) struct InitialInode {

@@ -17,12 +17,7 @@ use rustix::{
 };
 
 use crate::{
-    control::Control,
-    disk::Disk,
-    inode::{Access, permission_bits},
-    options::Options,
-    server::Server,
-    shared::Shared,
+    control::Control, disk::Disk, inode::Access, options::Options, server::Server, shared::Shared,
 };
 
 /// The file system cannot be mounted.
@@ -164,6 +159,11 @@ impl Drop for Mount {
         detach(&self.point);
         self.shared.shut_down();
     }
+}
+
+/// Extracts the permission bits from a mode that also contains the file type.
+fn permission_bits(mode: u32) -> u16 {
+    u16::try_from(mode & 0o7777).unwrap_or(0)
 }
 
 /// Returns the canonical path of a mount point, after removing any stale mount from it.

@@ -17,17 +17,17 @@ use std::{
 };
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
-    TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, InitFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
+    ReplyWrite, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags,
 };
 
 use crate::{
     content::PAGE_SIZE,
     convert::to_usize,
     disk::{Allocation, Disk, INODES_MAX, NAME_BYTES_MAX, RemoveKind, now},
-    inode::{Access, Ino, Inode, Kind, Times, permission_bits},
+    inode::{Access, Ino, Inode, Kind, Times},
     op::DirEntryKey,
     pending::SyncScope,
     shared::{Shared, State, deadline_after},
@@ -39,15 +39,9 @@ const TTL: Duration = Duration::ZERO;
 /// The maximum size of a write in one request, in bytes.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
-// File types in a mode, from linux/stat.h.
-const S_IFMT: u32 = 0o170_000;
-const S_IFSOCK: u32 = 0o140_000;
-const S_IFREG: u32 = 0o100_000;
-const S_IFIFO: u32 = 0o010_000;
-
-// Modes of `fallocate`, from linux/falloc.h. Punching a hole requires keeping the size.
-const KEEP_SIZE: i32 = 0x01;
-const PUNCH_HOLE_AND_KEEP_SIZE: i32 = 0x02 | KEEP_SIZE;
+/// Punching a hole requires keeping the size.
+const PUNCH_HOLE: FallocateFlags =
+    FallocateFlags::FALLOC_FL_PUNCH_HOLE.union(FallocateFlags::FALLOC_FL_KEEP_SIZE);
 
 pub(crate) struct Server {
     shared: Arc<Shared>,
@@ -159,21 +153,21 @@ impl Filesystem for Server {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let ino = Ino(ino.0);
+        let SetAttr {
+            mode,
+            uid,
+            gid,
+            size,
+            atime: accessed,
+            mtime: modified,
+            ..
+        } = changes;
         let result = self.stat_after(|disk| {
             if let Some(handle) = handle {
                 disk.check_handle(handle.0)?;
@@ -182,7 +176,7 @@ impl Filesystem for Server {
             if mode.is_some() || uid.is_some() || gid.is_some() {
                 let current = disk.inode(ino)?.access;
                 let access = Access {
-                    mode: mode.map_or(current.mode, permission_bits),
+                    mode: mode.map_or(current.mode, |mode| mode.bits()),
                     uid: uid.unwrap_or(current.uid),
                     gid: gid.unwrap_or(current.gid),
                 };
@@ -214,36 +208,44 @@ impl Filesystem for Server {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        file_type: FileType,
+        mode: Mode,
+        umask: Mode,
         _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = match mode & S_IFMT {
-            S_IFREG | 0 => Kind::File,
-            S_IFSOCK => Kind::Socket,
-            S_IFIFO => Kind::Fifo,
-            // A device file would give access to the real machine.
-            _ => return reply.error(Errno::EPERM),
+        let kind = match file_type {
+            FileType::RegularFile => Kind::File,
+            FileType::Socket => Kind::Socket,
+            FileType::NamedPipe => Kind::Fifo,
+            // A device file would give access to the real machine. The other two have their own calls.
+            FileType::CharDevice
+            | FileType::BlockDevice
+            | FileType::Directory
+            | FileType::Symlink => return reply.error(Errno::EPERM),
         };
 
-        let access = access(request, mode, umask);
+        let access = access(owner, mode.difference(umask));
         self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
     fn mkdir(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let access = access(request, mode, umask);
+        let access = access(owner, mode.difference(umask));
         self.reply_entry(reply, |disk| {
             disk.create(Ino(parent.0), name, Kind::Directory, access)
         });
@@ -263,14 +265,16 @@ impl Filesystem for Server {
 
     fn symlink(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let kind = Kind::Symlink(target.as_os_str().as_bytes().into());
-        let access = access(request, 0o777, 0);
+        let access = access(owner, Mode::S_IRWXU | Mode::S_IRWXG | Mode::S_IRWXO);
         self.reply_entry(reply, |disk| disk.create(Ino(parent.0), name, kind, access));
     }
 
@@ -282,6 +286,7 @@ impl Filesystem for Server {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let may_replace = match flags {
@@ -302,21 +307,24 @@ impl Filesystem for Server {
         });
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         reply_open(reply, self.with_disk(|disk| disk.open(Ino(ino.0))));
     }
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let access = access(request, mode, umask);
+        let access = access(owner, mode.difference(umask));
         let mut handle = FileHandle(0);
         let result = self.stat_after(|disk| {
             let ino = disk.create(Ino(parent.0), name, Kind::File, access)?;
@@ -474,13 +482,13 @@ impl Filesystem for Server {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let allocation = match mode {
-            0 => Allocation::Extend,
-            KEEP_SIZE => Allocation::KeepSize,
-            PUNCH_HOLE_AND_KEEP_SIZE => Allocation::Punch,
+            none if none.is_empty() => Allocation::Extend,
+            FallocateFlags::FALLOC_FL_KEEP_SIZE => Allocation::KeepSize,
+            PUNCH_HOLE => Allocation::Punch,
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
 
@@ -512,12 +520,11 @@ fn reply_open(reply: ReplyOpen, result: Result<u64, Errno>) {
     }
 }
 
-/// Returns the mode and owner for an inode that `request` creates.
-fn access(request: &Request, mode: u32, umask: u32) -> Access {
+fn access(owner: Owner, mode: Mode) -> Access {
     Access {
-        mode: permission_bits(mode & !umask),
-        uid: request.uid(),
-        gid: request.gid(),
+        mode: mode.bits(),
+        uid: owner.uid,
+        gid: owner.gid,
     }
 }
 

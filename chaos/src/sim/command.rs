@@ -47,7 +47,6 @@ pub struct Args {
 }
 
 /// Runs the seeds, printing the violations of each failing seed and how to reproduce them.
-#[must_use]
 pub fn run(args: &Args) -> ExitCode {
     match simulate(args) {
         Ok(true) => ExitCode::SUCCESS,

@@ -112,7 +112,7 @@ async fn write_until_power_cut(directory: &Path) {
         .unwrap();
     println!("vote {term}");
 
-    for index in start.. {
+    for index in start..=u64::MAX {
         log.blocking_append([entry(term, index)]).await.unwrap();
         println!("entry {index}");
         log.save_committed(Some(log_id(term, index))).await.unwrap();

@@ -238,6 +238,7 @@ async fn cluster_status(machine: &Machine, connection: &Connection, mode: Mode) 
     }
 }
 
+#[expect(clippy::result_large_err, reason = "returned once per request")]
 async fn probe_load_balancer(url: &str, mode: Mode) -> Result<(), Finding> {
     let probe = load_balancer::probe(url, ManagedBy::Quorate);
     if let Ok(outcome) = timeout(mode.time_limit(), probe).await {

@@ -205,7 +205,7 @@ mod tests {
             let mut file = File::create(dir.rule("bad")).unwrap();
             file.write_all(text.as_bytes()).unwrap();
 
-            let error = take(&dir, SIGN).unwrap_err().to_string();
+            let error = take(&dir, SIGN).unwrap_err();
             assert!(error.contains("bad.json"), "{error}");
             assert!(error.contains(expected), "{error}");
         }

@@ -44,7 +44,7 @@ impl Observer {
     pub(crate) async fn check_files_daily(self: Arc<Self>) {
         let period = self.config.times.minute().saturating_mul(RECHECK_MINUTES);
 
-        for periods in 1_u64.. {
+        for periods in 1..=u64::MAX {
             sleep(period).await;
 
             let uptime_minutes = periods.saturating_mul(RECHECK_MINUTES.into());

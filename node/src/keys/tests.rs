@@ -166,7 +166,7 @@ fn an_invalid_key_file_is_an_error_without_its_content_r32() {
     let mut flipped = good.trim_end().to_owned();
     let last = flipped.pop().unwrap();
     flipped.push(if last == '1' { '2' } else { '1' });
-    let plain = format!("unencrypted:{}", &*secret.reveal());
+    let plain = format!("unencrypted:{}", *secret.reveal());
 
     for (text, exit) in [
         (flipped.as_str(), Exit::Damaged),

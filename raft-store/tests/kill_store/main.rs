@@ -74,7 +74,7 @@ async fn subprocess_main() {
     log.save_vote(&vote(term, 1)).await.unwrap();
     println!("vote {term}");
 
-    for index in start.. {
+    for index in start..=u64::MAX {
         // Large entries make RocksDB start a new write-ahead log every few dozen appends.
         let entry = large_entry(term, index, 64 << 10);
         log.blocking_append([entry]).await.unwrap();

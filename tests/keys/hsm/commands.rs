@@ -10,7 +10,7 @@ use tezos::{Curve, SecretKey};
 use crate::support::stopped_node::{CommandOutput, PIN, StoppedNode};
 
 fn secret_uri(secret: &SecretKey) -> String {
-    format!("unencrypted:{}\n", &*secret.reveal())
+    format!("unencrypted:{}\n", *secret.reveal())
 }
 
 fn printed_fingerprint(output: &CommandOutput) -> &str {

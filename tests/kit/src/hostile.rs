@@ -3,11 +3,7 @@
 //! The generator is a serde `Deserializer` that makes up a value whenever a type asks for one, so
 //! new fields receive hostile text without any change here.
 
-#![expect(
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing,
-    reason = "a panic only fails a test"
-)]
+#![expect(clippy::arithmetic_side_effects, reason = "a panic only fails a test")]
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 

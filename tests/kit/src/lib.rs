@@ -2,9 +2,7 @@
 
 #![expect(
     clippy::exit,
-    clippy::panic,
     clippy::print_stdout,
-    clippy::unwrap_used,
     reason = "this crate only runs as part of a test"
 )]
 

@@ -1,11 +1,7 @@
 //! A mock octez-node for synchronous and async tests. It also accepts monitoring pings under
 //! `/ping/`.
 
-#![expect(
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing,
-    reason = "a panic only fails a test"
-)]
+#![expect(clippy::arithmetic_side_effects, reason = "a panic only fails a test")]
 
 mod access_list;
 mod facts;

@@ -294,7 +294,7 @@ async fn run_baker(
     ports: [u16; 3],
 ) {
     let second_key = unknown_key();
-    for level in 101.. {
+    for level in 101..=u32::MAX {
         sleep(Duration::from_millis(300)).await;
         let behavior = *baker.lock();
         {

@@ -393,7 +393,7 @@ async fn bake(
     chain: Option<Chain>,
 ) {
     let mut requests = JoinSet::new();
-    for number in 0.. {
+    for number in 0..=u32::MAX {
         let level_time = STEP / LEVELS_PER_SCRAPE;
         sleep_until(started + level_time * number + level_time / 2).await;
         let level = level(started);
@@ -423,7 +423,7 @@ async fn scrape(
     recording: Arc<Mutex<Recording>>,
 ) {
     let http = http_client::builder().timeout(STEP / 5).build().unwrap();
-    for number in 0.. {
+    for number in 0..=usize::MAX {
         sleep_until(scrape_time(started, number)).await;
         let targets = targets.borrow().clone();
         let texts = targets.iter().map(|(_, url)| series_of(&http, url));

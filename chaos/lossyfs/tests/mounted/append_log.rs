@@ -45,8 +45,9 @@ fn record(number: u32) -> [u8; RECORD_BYTES] {
 
 /// Returns how many intact records the log starts with.
 fn count_intact(log: &[u8]) -> u32 {
-    let count = log
-        .chunks_exact(RECORD_BYTES)
+    let (records, _) = log.as_chunks::<RECORD_BYTES>();
+    let count = records
+        .iter()
         .zip(0_u32..)
         .take_while(|(bytes, number)| **bytes == record(*number))
         .count();

@@ -95,6 +95,7 @@ pub(super) async fn check_frontend(report: &mut Report, url: &str, managed_by: M
 
 /// Tests whether Quorate is behind `url` by requesting a key that doesn't exist, because its reply
 /// to that is distinctive.
+#[expect(clippy::result_large_err, reason = "returned once per request")]
 pub(crate) async fn probe(url: &str, managed_by: ManagedBy) -> Result<(), Finding> {
     let origin = origin(url);
     let (fix, command) = if managed_by == ManagedBy::Quorate {
@@ -153,6 +154,7 @@ pub(crate) async fn probe(url: &str, managed_by: ManagedBy) -> Result<(), Findin
 
 /// Sends a request to one node through the load balancer, which complies only if that node is
 /// ready.
+#[expect(clippy::result_large_err, reason = "returned once per request")]
 pub(crate) async fn probe_node(url: &str, name: &str) -> Result<(), Finding> {
     let started = Instant::now();
     loop {
