@@ -11,7 +11,8 @@ PREVIOUS_RELEASE := $(firstword $(ALL_RELEASES))
 
 .PHONY: deb deb-arm64 dist check-dist test-dist ci publish test-install test-ansible test-compose test-kubernetes released
 
-DIST := deploy/prerequisites.sh dist && python3 -B deploy/build/release
+# The distribution's own Python, because another one may compress with a different zlib than TOOLCHAIN.txt lists.
+DIST := deploy/prerequisites.sh dist && /usr/bin/python3 -B deploy/build/release
 
 deb:
 	@$(DIST) native target/package

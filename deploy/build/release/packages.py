@@ -65,9 +65,9 @@ def mode(content: bytes) -> int:
 
 
 def compressed(content: bytes) -> bytes:
-    # The header that `gzip.compress` writes depends on the version of Python.
+    # The header that `gzip.compress` writes depends on the version of Python, and so does the default level.
     out = io.BytesIO()
-    with gzip.GzipFile(fileobj=out, mode="wb", mtime=0) as file:
+    with gzip.GzipFile(fileobj=out, mode="wb", compresslevel=9, mtime=0) as file:
         file.write(content)
     return out.getvalue()
 
@@ -114,7 +114,7 @@ def image(native: Program, files: Files, out: Path) -> None:
     """Writes an archive for `docker load`. It uses no base image, because a changing base would break reproducibility."""
     # For compose.yaml, kubernetes.yaml, `kubectl cp`, and commands as root.
     tools = ["/bin/sh", "/bin/cat", "/bin/sleep", "/bin/tar", "/usr/bin/id"]
-    # Take only the distribution's libraries. The caller's environment and the loader's cache can both prefer others.
+    # Use only the distribution's libraries, because the caller's environment or the loader's cache could select others.
     loader_settings = {"LD_LIBRARY_PATH": f"/lib/{CPUS[native.arch]}-linux-gnu"}
     libraries = re.findall(r"(/\S+) \(0x", run("ldd", native.path, *tools, env=loader_settings))
     notices = [f"/usr/share/doc/{name}/copyright" for name in IN_IMAGE]
