@@ -1,9 +1,9 @@
 # The linters and other tools, each at a pinned version. The Makefile includes this file.
 
 CARGO_DENY_VERSION := 0.22.3
-CARGO_DENY := $(CACHE)/tools/bin/cargo-deny
+CARGO_DENY := $(CACHE)/tools/cargo-deny-$(CARGO_DENY_VERSION)/bin/cargo-deny
 CARGO_MUTANTS_VERSION := 27.1.0
-CARGO_MUTANTS := $(CACHE)/tools/bin/cargo-mutants
+CARGO_MUTANTS := $(CACHE)/tools/cargo-mutants-$(CARGO_MUTANTS_VERSION)/bin/cargo-mutants
 ACTIONLINT_VERSION := 1.7.12
 ACTIONLINT := $(CACHE)/tools/actionlint-$(ACTIONLINT_VERSION)/actionlint
 RUFF_VERSION := 0.17.8
@@ -23,7 +23,7 @@ $(CARGO_MUTANTS): TOOL_VERSION := $(CARGO_MUTANTS_VERSION)
 $(CARGO_DENY) $(CARGO_MUTANTS):
 	@deploy/prerequisites.sh build
 	@echo 'compiling $(@F) once; this takes about 2 minutes on 2 cores'
-	@CARGO_TARGET_DIR=$(CACHE)/tools/target cargo install --locked --debug --quiet --root $(CACHE)/tools \
+	@CARGO_TARGET_DIR=$(CACHE)/tools/target cargo install --locked --debug --quiet --root $(@D:/bin=) \
 		--version $(TOOL_VERSION) $(@F)
 	@rm -rf $(CACHE)/tools/target
 	@touch $@
