@@ -223,7 +223,8 @@ impl Filesystem for Server {
             FileType::RegularFile => Kind::File,
             FileType::Socket => Kind::Socket,
             FileType::NamedPipe => Kind::Fifo,
-            // A device file would give access to the real machine. The other two have their own calls.
+            // A device file would give access to the real machine. Directories and symlinks
+            // have their own calls.
             FileType::CharDevice
             | FileType::BlockDevice
             | FileType::Directory
