@@ -1,7 +1,7 @@
 """Builds the release artifacts reproducibly: the output depends only on the commit and the toolchain.
 
-python3 deploy/build/release all DIRECTORY      everything that this machine can build
-python3 deploy/build/release native DIRECTORY   one Debian package; `amd64` or `arm64` names another processor
+/usr/bin/python3 deploy/build/release all DIRECTORY      everything that this machine can build
+/usr/bin/python3 deploy/build/release native DIRECTORY   one Debian package; `amd64` or `arm64` names another processor
 """
 
 import hashlib
