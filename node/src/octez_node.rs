@@ -15,11 +15,11 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use chrono::{DateTime, Utc};
 use client::Endpoint;
 use http_body_util::{BodyExt as _, Limited};
+use jiff::Timestamp;
 use reqwest::header::LOCATION;
 use rules::names::Address;
 use serde::de::{self, DeserializeOwned};
@@ -68,7 +68,7 @@ impl PartialEq for OctezNode {
 struct Header {
     chain_id: ChainId,
     level: Level,
-    timestamp: DateTime<Utc>,
+    timestamp: Timestamp,
 }
 
 #[derive(Deserialize)]
@@ -210,13 +210,12 @@ impl OctezNode {
     /// Returns the age of the head, provided that the local clock agrees with its timestamp.
     fn check_age(&self, head: &Header) -> Result<Duration, OctezError> {
         let node = self.name();
-        let age = now().duration_since(SystemTime::from(head.timestamp));
-        let offset = age.clone().unwrap_or_else(|ahead| ahead.duration());
-        if offset > HEAD_AGE_MAX {
+        let age = now().duration_since(head.timestamp);
+        if age.unsigned_abs() > HEAD_AGE_MAX {
             let diagnosis = format!(
                 "the head of the octez-node at {node} is from {}, more than {} seconds from \
                  this machine's clock",
-                head.timestamp,
+                head.timestamp.strftime("%F %T UTC"),
                 HEAD_AGE_MAX.as_secs()
             );
             return Err(OctezError {
@@ -224,7 +223,9 @@ impl OctezNode {
                 ..OctezError::new(&diagnosis, "fix the clock or the node")
             });
         }
-        Ok(age.unwrap_or_default())
+
+        // A head that is slightly ahead of our clock counts as new.
+        Ok(Duration::try_from(age).unwrap_or_default())
     }
 
     /// Interprets an address that an operator typed, and detects the chain unless it names one.
@@ -431,8 +432,8 @@ impl OctezNode {
     clippy::disallowed_methods,
     reason = "the clock can reject a stale head, but never authorizes a signature"
 )]
-fn now() -> SystemTime {
-    SystemTime::now()
+fn now() -> Timestamp {
+    Timestamp::now()
 }
 
 /// Octez writes 64-bit numbers, such as amounts, as strings.

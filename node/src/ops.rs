@@ -13,11 +13,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chrono::DateTime;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use jiff::Timestamp;
 use raft_store::replica::system_clock;
 use raft_store::runtime::run_blocking;
 use serde_json::{Value, json};
@@ -179,8 +179,8 @@ impl Handler for Ops {
 
 fn current_time() -> String {
     let seconds = i64::try_from(system_clock()().as_secs()).unwrap_or_default();
-    let time = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
-    time.format("%F %T UTC").to_string()
+    let time = Timestamp::from_second(seconds).unwrap_or_default();
+    time.strftime("%F %T UTC").to_string()
 }
 
 fn parameter(query: Option<&str>, name: &str) -> Option<String> {

@@ -104,9 +104,9 @@ impl Lab {
     /// Writes to the run's log, with a timestamp that can be matched against the nodes' logs.
     pub(super) fn log(&self, text: &str) {
         let ms = i64::try_from(raft_store::replica::system_clock()().as_millis()).unwrap_or(0);
-        let time = chrono::DateTime::from_timestamp_millis(ms)
+        let time = jiff::Timestamp::from_millisecond(ms)
             .unwrap_or_default()
-            .time();
+            .strftime("%T%.3f");
         screen::line(&format!("[{time} level {}] {text}", self.chain.level()));
     }
 

@@ -336,7 +336,7 @@ impl Facts {
         json!({
             "chain_id": chain,
             "level": self.head_level(),
-            "timestamp": chrono::DateTime::from_timestamp(at_s, 0),
+            "timestamp": jiff::Timestamp::from_second(at_s).unwrap(),
             "hashes_and_signature": "0".repeat(750),
         })
     }
