@@ -442,3 +442,29 @@ fn deserialize_int64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, 
         .parse()
         .map_err(de::Error::custom)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check_head_from(timestamp: Timestamp) -> Result<Duration, OctezError> {
+        let node: OctezNode = "127.0.0.1:8732".parse().unwrap();
+        node.check_age(&Header {
+            chain_id: ChainId::MAINNET,
+            level: Level::new(100).unwrap(),
+            timestamp,
+        })
+    }
+
+    #[test]
+    fn a_head_slightly_ahead_of_the_clock_counts_as_new() {
+        let ahead = now().checked_add(Duration::from_secs(60)).unwrap();
+        assert_eq!(check_head_from(ahead).unwrap(), Duration::ZERO);
+    }
+
+    #[test]
+    fn an_old_head_is_refused_with_its_time() {
+        let error = check_head_from("2020-01-02T03:04:05Z".parse().unwrap()).unwrap_err();
+        assert!(error.message.contains("2020-01-02 03:04:05 UTC"), "{error}");
+    }
+}
