@@ -1,4 +1,4 @@
-//! A program that uses the client of 0.12.0.
+//! A program that uses the client of 0.13.0.
 
 use std::error::Error;
 use std::time::Duration;
