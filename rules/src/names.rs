@@ -122,7 +122,7 @@ impl Version {
 
     /// Returns the oldest version that can run beside this one.
     pub fn oldest_supported() -> Self {
-        Self("0.12.0".to_owned())
+        Self("0.13.0".to_owned())
     }
 
     /// Returns whether a program of this version can run beside ours. One that we can't compare
