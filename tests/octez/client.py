@@ -5,7 +5,8 @@ import os
 from pathlib import Path
 
 import keys
-from wallet import Wallet, take
+import proofs
+from wallet import Wallet, call, take
 
 ENTRYPOINTS = {"stake": 6, "unstake": 7, "finalize": 8}
 
@@ -52,7 +53,7 @@ def manage_keys(wallet: Wallet, words: list[str], is_mainnet: bool) -> bool:
         case ["import", "keys", "from", "mnemonic", _]:
             input("Enter your mnemonic: ")
         case ["create", "bls", "proof", "for", name, "--override-public-key", public] if public.startswith("BLpk"):
-            # The mock has no BLS implementation, so it checks only the arguments.
+            # The mock can't sign with a tz4 key, so it checks only the arguments.
             wallet.key(name)
         case ["rpc", "get", path]:
             print(json.dumps(wallet.rpc(path)))
@@ -87,13 +88,46 @@ def use_protocol(wallet: Wallet, words: list[str]) -> bool:
             manage(name, 108, b"\1\0" + keys.binary(wallet.key(other)) + b"\0")
         case ["register", "key", name, "as", "delegate"]:
             manage(name, 110, b"\xff" + keys.binary(wallet.key(name)))
-        case ["set", ("consensus" | "companion") as role, "key", "for", name, "to", new, option, proof] if option == f"--{role}-key-pop":
+        case ["set", ("consensus" | "companion") as role, "key", "for", name, "to", new, *option] if option[:-1] == [f"--{role}-key-pop"] or not option:
             public = new.removeprefix("text:unencrypted:") if new.startswith("text:") else wallet.publics[new]["key"]
-            manage(name, 114 if role == "consensus" else 115, keys.binary(public) + b"\xff\0\0\0\x60" + keys.decode(proof, 96))
-            Path("/chain", f"pending-{role}").write_text(f"{keys.hash_of(public)} {proof}")
+            if role == "companion" and not public.startswith("BLpk"):
+                raise OSError("update_companion_key_not_tz4")
+            proof = option[-1] if option else None
+            # Octez simulates an operation first, so the manager key never signs one that the chain would reject.
+            manage(name, 114 if role == "consensus" else 115, keys.binary(public) + proof_field(wallet, wallet.key(name), public, proof))
+            Path("/chain", f"pending-{role}").write_text(keys.hash_of(public))
             cycle = wallet.rpc("/chains/main/blocks/head/helpers/current_level")["cycle"]
             with Path("/chain/registrations").open("a") as file:
                 file.write(f"{role} {keys.hash_of(public)} {cycle + 3}\n")
         case _:
             return False
     return True
+
+
+def proof_field(wallet: Wallet, baker: str, public: str, proof: str | None) -> bytes:
+    """Checks a registration's proof under the node's protocol, and encodes it."""
+    head = wallet.rpc("/chains/main/blocks/head/header")
+    message = proofs.required_message(head["protocol"], head["chain_id"], baker, public)
+    if message is None:
+        if proof:
+            raise OSError("unused_bls_proof")
+        return b"\0"
+
+    proof = proof or request_proof(wallet, head, baker, public)
+    try:
+        raw = proofs.verify(public, message, proof)
+    except OSError as error:
+        raise OSError(f"incorrect proof of possession: {error}") from error
+    return b"\xff" + len(raw).to_bytes(4, "big") + raw
+
+
+def request_proof(wallet: Wallet, head: dict[str, str], baker: str, public: str) -> str:
+    """Without the option, Octez asks the new key's signer. The mock doesn't authenticate this request."""
+    key = keys.hash_of(public)
+    base = wallet.secrets[wallet.newest(key)].rpartition("/")[0]
+    if not base.startswith("http:"):
+        raise OSError("the mock obtains a proof only from an HTTP signer")
+    if head["protocol"].startswith(proofs.BEFORE_VIENNA):
+        return str(call(f"{base}/bls_prove_possession/{key}")["bls_prove_possession"])
+    subject = {"purpose": "consensus", "chain_id": head["chain_id"], "account": baker, "public_key": public}
+    return str(call(f"{base}/key_proof/{key}", subject)["signature"])

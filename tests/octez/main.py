@@ -1,10 +1,11 @@
 #!/usr/bin/python3
 """Stand-ins for octez-client, octez-baker, octez-signer, octez-node, Signatory and TezSign, by the name of the program.
 
-They follow octez's source of August 2026 in their files, options and requests, and refuse what it refuses. `install.sh` sets them up.
+They follow octez's source of December 2026 in their files, options and requests, and refuse what it refuses. `install.sh` sets them up.
 
 They reproduce network-specific options, pending keys, how Octez chooses between two aliases for one key, RPC access lists that depend on
-the listening address, retries after a 502, and signature verification (except for tz4 keys).
+the listening address, retries after a 502, signature verification (except for tz4 keys), and each protocol's check of the proof that
+registers a key.
 """
 
 import os

@@ -2,6 +2,7 @@
 
 /chain/level          the head. With /chain/seconds, it rises by one in that time, counted from when it was written
 /chain/cycle          the number of levels in a cycle, if it isn't Mainnet's
+/chain/protocol       the hash of the protocol, if it isn't 026
 /chain/baker          the address of the baker
 /chain/keys           its first consensus key, and the companion of that
 /chain/registrations  a line for each later key: its role, its hash, and the cycle in which it becomes active
@@ -19,6 +20,7 @@ from typing import Any
 from wallet import take
 
 CHAIN, MAINNET = Path("/chain"), "NetXdQprcVkpaWU"
+PROTOCOL_026 = "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy"
 ALLOWED = [
     line.replace("/**", "(/.+)?").replace("/*", "/[^/]+") for line in (Path(__file__).parent / "access-list.txt").read_text().splitlines()
 ]
@@ -76,7 +78,8 @@ def answer(request: str, body: Any) -> tuple[int, object]:
         case ["GET ", "config", "network", "user_activated_upgrades" | "user_activated_protocol_overrides"]:
             return 200, []
         case ["GET ", "monitor", "heads", "main"] | ["GET ", "chains", "main", "blocks", "head", "header"]:
-            return 200, {"chain_id": MAINNET, "level": level, "timestamp": time.strftime("%FT%TZ", time.gmtime())}
+            protocol = (CHAIN / "protocol").read_text().strip() if (CHAIN / "protocol").exists() else PROTOCOL_026
+            return 200, {"protocol": protocol, "chain_id": MAINNET, "level": level, "timestamp": time.strftime("%FT%TZ", time.gmtime())}
         case ["GET ", "chains", "main", "chain_id"]:
             return 200, MAINNET
         case ["GET ", "chains", "main", "is_bootstrapped"]:

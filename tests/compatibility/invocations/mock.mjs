@@ -7,7 +7,8 @@ const [role, port, key] = process.argv.slice(2);
 
 function octezNode(path) {
   if (path.endsWith("/head/header")) {
-    return { chain_id: "NetXdQprcVkpaWU", level: 1000, timestamp: new Date().toISOString().replace(/\.\d+/, "") };
+    const protocol = "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy";
+    return { protocol, chain_id: "NetXdQprcVkpaWU", level: 1000, timestamp: new Date().toISOString().replace(/\.\d+/, "") };
   }
   if (path.endsWith("/is_bootstrapped")) return { bootstrapped: true, sync_state: "synced" };
   if (path.endsWith("/consensus_key")) {

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tezos::ChainId;
 
 pub use self::access_list::DEFAULT_ACCESS_LIST;
-pub use self::facts::{CYCLE, Facts, Fault};
+pub use self::facts::{CYCLE, Facts, Fault, PROTOCOL_026, PROTOCOL_027};
 use crate::wait_for;
 
 const REQUEST_WAIT_LIMIT: Duration = Duration::from_secs(30);

@@ -13,6 +13,11 @@ use super::access_list::{self, DEFAULT_ACCESS_LIST};
 /// The number of levels in a Mainnet cycle.
 pub const CYCLE: u32 = 14_400;
 
+/// The last protocol that registers keys with the plain proof of possession.
+pub const PROTOCOL_026: &str = "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy";
+/// The first protocol whose proofs cover the chain and the baker.
+pub const PROTOCOL_027: &str = "PtViennaBpBo7SqMhW2PbXBeBDnKS4QyyaBb3pQNkAx86WL8Ezc";
+
 const BLOCKS_PER_COMMITMENT: u32 = 112;
 
 /// How the node misbehaves.
@@ -70,6 +75,8 @@ pub struct Facts {
     pub is_deactivated: bool,
     /// The delegate's active and pending consensus keys. If unset, that RPC fails.
     pub keys: Option<(PublicKeyHash, Option<PublicKeyHash>)>,
+    /// The protocol of the head. If unset, the header has none.
+    pub protocol: Option<&'static str>,
     /// The protocol that is being adopted.
     pub adoption: Option<&'static str>,
     /// Whether blocks contain no attestations.
@@ -112,6 +119,7 @@ impl Facts {
             upgrades: Vec::new(),
             is_deactivated: false,
             keys: None,
+            protocol: Some(PROTOCOL_026),
             adoption: None,
             has_empty_blocks: false,
             pong: "",
@@ -334,6 +342,7 @@ impl Facts {
             self.chain
         };
         json!({
+            "protocol": self.protocol,
             "chain_id": chain,
             "level": self.head_level(),
             "timestamp": jiff::Timestamp::from_second(at_s).unwrap(),
