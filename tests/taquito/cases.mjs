@@ -87,10 +87,31 @@ for (const key of keys.bls12_381) {
   add('proofs', { secret_key, public_key, proof: await proof(key), proof_raw_hex: raw(await proof(key)) });
 }
 
-// Consensus messages
-
 const MAINNET = 'NetXdQprcVkpaWU';
 const OTHER_CHAIN = base58(arbitrary('chain').slice(0, 8), Prefix.ChainID);
+
+// The proof that registers a key from protocol 027 on (Octez, `consensus_key_proof_message`).
+async function registration(key, baker, chain) {
+  const { secret_key, public_key } = key;
+  const message_hex = hex('Tezos consensus key') + raw(chain) + taggedHash(baker) + utils.b58DecodePublicKey(public_key);
+  const proof = key.curve === 'bls12_381' ? blsProof(secret_key, message_hex) : (await signer(key).sign(message_hex)).prefixSig;
+  return { secret_key, public_key, baker: baker.public_key_hash, chain, message_hex, proof };
+}
+
+// taquito proves only a bare public key.
+function blsProof(secret_key, message) {
+  const scheme = bls12_381.longSignatures;
+  const point = scheme.hash(bytes(message), 'BLS_POP_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_');
+  return base58(scheme.sign(point, bytes(raw(secret_key)).reverse()).toHex(), Prefix.BLS12_381Signature);
+}
+assert.equal(blsProof(tz4.secret_key, raw(tz4.public_key)), await proof(tz4));
+
+for (const [key, baker, chain] of [[tz1, tz4, MAINNET], [tz2, tz3, OTHER_CHAIN], [tz3, tz2, MAINNET], [tz4, tz1, OTHER_CHAIN]]) {
+  add('registrations', await registration(key, baker, chain));
+}
+
+// Consensus messages
+
 const branch = base58(arbitrary('branch'), Prefix.BlockHash);
 const block_payload_hash = base58(arbitrary('payload'), Prefix.ValueHash);
 const blockMessage = (chain, block) => `11${raw(chain)}${header(block)}`;
@@ -169,6 +190,18 @@ for (const [key, other] of [[tz1, tz2], [tz2, tz3], [tz3, tz4], [tz4, tz1]]) {
   await named('transaction', manager(key, 'transaction', { amount: '1', destination: other.public_key_hash }));
   await named('update_consensus_key', manager(key, 'update_consensus_key', { pk: other.public_key, ...(await proved(other)) }));
 }
+// taquito can't write a 64-byte proof or a tza address, so these replace a field of what it writes.
+const patched = async (name, content, field, value) => {
+  const operation = await forge(branch, content);
+  assert.ok(operation.endsWith(field));
+  add('operations', { name, message_hex: `03${operation.slice(0, -field.length)}${value}` });
+};
+for (const key of [tz1, tz2, tz3]) {
+  const { proof } = await registration(key, tz4, MAINNET);
+  await patched('update_consensus_key', manager(tz4, 'update_consensus_key', { pk: key.public_key }), '00', `ff${sized(raw(proof))}`);
+}
+const payment = manager(tz1, 'transaction', { amount: '1', destination: tz2.public_key_hash });
+await patched('transaction', payment, `${taggedHash(tz2)}00`, `ff${arbitrary('tza').slice(0, 40)}00`);
 await named('update_companion_key', manager(tz1, 'update_companion_key', { pk: tz4.public_key, proof: await proof(tz4) }));
 for (const name of ['stake', 'unstake', 'finalize_unstake', 'set_delegate_parameters']) await named(name, call(tz1, tz1.public_key_hash, name));
 for (const entrypoint of ['stake', 'transfer']) await named('transaction', call(tz1, contract, entrypoint));

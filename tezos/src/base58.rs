@@ -7,8 +7,8 @@
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::ParseError;
 use crate::user_input::trim;
+use crate::{ParseError, TextPrefixes};
 
 /// Bounds the input, because decoding takes quadratic time. The longest valid value is a BLS
 /// signature, at 142 characters.
@@ -20,6 +20,11 @@ const TEXT_LEN_MAX: usize = 160;
 pub(crate) fn decode(label: &'static str, text: &str) -> Result<Zeroizing<Vec<u8>>, ParseError> {
     let not_base58 = ParseError::malformed(label, "is too long or is not valid Base58");
     let text = trim(text);
+    if let Some(prefixes) = TextPrefixes::find_unsupported(text) {
+        return Err(ParseError::Unsupported {
+            key_type: prefixes.hash,
+        });
+    }
     if text.len() > TEXT_LEN_MAX {
         return Err(not_base58);
     }

@@ -1,4 +1,4 @@
-//! The four signature curves of Tezos.
+//! The four signature curves that Quorate supports, and the prefixes of the other types of keys.
 
 use crate::coded_enum::coded_enum;
 
@@ -31,10 +31,43 @@ pub struct TextPrefixes {
 }
 
 impl TextPrefixes {
-    /// Returns the prefixes of every curve. Code that recognizes keys in text, such as the
-    /// redaction of secrets, must use this so that it can't miss a new curve.
+    /// The types of keys that Octez has and Quorate doesn't: ML-DSA-44, SLH-DSA and BLS48-581. We
+    /// recognize them to refuse them by name, and to keep their secrets out of our output.
+    const UNSUPPORTED: [Self; 3] = [
+        Self {
+            hash: "tz5",
+            public_key: "mdpk",
+            secret_key: "mdsk",
+            encrypted_key: "mdesk",
+        },
+        Self {
+            hash: "tz6",
+            public_key: "SLpk",
+            secret_key: "SLsk",
+            encrypted_key: "SLesk",
+        },
+        Self {
+            hash: "tz7",
+            public_key: "B8pk",
+            secret_key: "B8sk",
+            encrypted_key: "B8esk",
+        },
+    ];
+
+    /// Returns the prefixes of every type of key, supported or not. Code that recognizes keys in
+    /// text, such as the redaction of secrets, must use this so that it can't miss one.
     pub fn all() -> impl Iterator<Item = Self> {
-        Curve::ALL.iter().map(|curve| curve.text_prefixes())
+        let supported = Curve::ALL.iter().map(|curve| curve.text_prefixes());
+        supported.chain(Self::UNSUPPORTED)
+    }
+
+    /// Returns the unsupported type of the key or address in `text`, if it has one.
+    pub(crate) fn find_unsupported(text: &str) -> Option<Self> {
+        Self::UNSUPPORTED.into_iter().find(|key| {
+            [key.hash, key.public_key, key.secret_key, key.encrypted_key]
+                .iter()
+                .any(|prefix| text.starts_with(prefix))
+        })
     }
 }
 

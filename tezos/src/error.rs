@@ -27,6 +27,9 @@ pub enum ParseError {
     /// This version does not know the curve.
     #[error("{what} has unknown curve tag {tag}; expected 0 (tz1) to 3 (tz4)")]
     CurveTag { what: &'static str, tag: u8 },
+    /// The key or address is of a type that Tezos has and Quorate doesn't, such as `tz7`.
+    #[error("Quorate does not support {key_type} keys, only tz1, tz2, tz3 and tz4")]
+    Unsupported { key_type: &'static str },
     /// The number is too large.
     #[error("{what} {value} exceeds the maximum of {most}")]
     Range {

@@ -146,6 +146,14 @@ fn a_secret_key_with_an_invisible_character_is_fully_redacted_r32() {
 }
 
 #[test]
+fn secret_keys_of_unsupported_types_are_redacted_r32() {
+    for prefix in ["B8sk", "B8esk", "SLsk", "SLesk", "mdsk", "mdesk"] {
+        let secret = format!("{prefix}{}", "2rN3".repeat(24));
+        assert_eq!(without_secrets(&secret), "(a secret key)", "{prefix}");
+    }
+}
+
+#[test]
 fn the_secret_keys_of_every_curve_are_redacted() {
     for curve in tezos::Curve::ALL {
         let key = tezos::SecretKey::generate(*curve).unwrap();

@@ -3,9 +3,11 @@
 use rules::state::KeyRole;
 use serde::Deserialize;
 use status::DelegateKey;
-use tezos::{Curve, PublicKeyHash};
+use tezos::{Curve, ParseError, PublicKeyHash};
 
 use super::{OctezError, OctezNode};
+
+const UPGRADE_ADVICE: &str = "if your baker has registered a new type of key, upgrade Quorate before that key becomes active";
 
 #[derive(Deserialize)]
 struct Keys {
@@ -16,7 +18,8 @@ struct Keys {
 
 #[derive(Deserialize)]
 struct Key {
-    pkh: PublicKeyHash,
+    /// This stays text, so that we can explain a type of key that we don't support.
+    pkh: String,
     cycle: Option<u32>,
 }
 
@@ -41,14 +44,14 @@ impl OctezNode {
             let path = format!("/chains/main/blocks/head/context/delegates/{baker}/{name}");
             let registered: Keys = self.get(&path).await.map_err(suggest_upgrade)?;
             for key in registered.active.into_iter().chain(registered.pendings) {
-                let role = if key.pkh == baker {
-                    KeyRole::Baker
-                } else {
-                    role
-                };
-                if keys.iter().all(|known| known.hash != key.pkh) {
+                let hash = key
+                    .pkh
+                    .parse()
+                    .map_err(|error| unusable_key(baker, &error))?;
+                let role = if hash == baker { KeyRole::Baker } else { role };
+                if keys.iter().all(|known| known.hash != hash) {
                     keys.push(DelegateKey {
-                        hash: key.pkh,
+                        hash,
                         role,
                         pending: key.cycle,
                     });
@@ -61,9 +64,26 @@ impl OctezNode {
 
 fn suggest_upgrade(mut error: OctezError) -> OctezError {
     if error.is_unreadable {
-        error.fix = "if your baker has registered a new type of key, upgrade Quorate before that \
-                     key becomes active"
-            .to_owned();
+        UPGRADE_ADVICE.clone_into(&mut error.fix);
     }
     error
+}
+
+fn unusable_key(baker: PublicKeyHash, error: &ParseError) -> OctezError {
+    let error = if let ParseError::Unsupported { key_type } = error {
+        OctezError::new(
+            &format!("{baker} has registered a {key_type} key, which Quorate does not support"),
+            "keep that key in another signer, or replace it by registering a tz1 to tz4 key",
+        )
+    } else {
+        OctezError::new(
+            &format!("{baker} has registered a key whose {error}"),
+            UPGRADE_ADVICE,
+        )
+    };
+
+    OctezError {
+        is_unreadable: true,
+        ..error
+    }
 }

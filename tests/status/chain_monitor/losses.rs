@@ -14,7 +14,7 @@ use crate::support::ops_port::wait_for_metric;
 use crate::support::world::{CHAIN, PATIENCE, attestation, level_round};
 
 const PAGE: &str = include_str!("../../../docs/incidents/missed-level.md");
-const UNKNOWN_TYPE_OF_KEY: &str = "tz769g91UM9AiqgxMhrsAneuGFFa1PYswAU4";
+const TZ7_KEY: &str = "tz769g91UM9AiqgxMhrsAneuGFFa1PYswAU4";
 
 impl Bakery {
     /// Advances the chain past these levels, without their attestations.
@@ -167,7 +167,7 @@ async fn a_failed_block_lookup_is_retried_or_logged_r55() {
         .await;
     bakery.wait_for_poll().await;
 
-    let winner = json!({ "baker_consensus_key": UNKNOWN_TYPE_OF_KEY });
+    let winner = json!({ "baker_consensus_key": TZ7_KEY });
     bakery.chain.stub("102/metadata", winner);
     bakery.wait_for_signed_miss(Kind::Block, 102).await;
 }
@@ -210,12 +210,18 @@ async fn misses_while_a_key_is_pending_are_blamed_on_the_other_signer_r55() {
 async fn a_pending_key_of_an_unknown_type_is_reported_r55() {
     let bakery = Bakery::attesting(100).await;
 
-    let pending = json!({ "cycle": 9, "pkh": UNKNOWN_TYPE_OF_KEY });
-    let keys = json!({ "active": { "pkh": bakery.hash }, "pendings": [pending] });
-    bakery.chain.stub("consensus_key", keys);
-    bakery
-        .wait_for_severity(Code::NotWatched, Some(Severity::Soon))
-        .await;
+    for (key, advice) in [
+        (TZ7_KEY, "registered a tz7 key"),
+        ("tz9UnknownTypeOfKey", "upgrade Quorate"),
+    ] {
+        let pending = json!({ "cycle": 9, "pkh": key });
+        let keys = json!({ "active": { "pkh": bakery.hash }, "pendings": [pending] });
+        bakery.chain.stub("consensus_key", keys);
+        bakery.wait_for_text(advice).await;
+        bakery
+            .wait_for_severity(Code::NotWatched, Some(Severity::Soon))
+            .await;
+    }
 
     bakery.chain.stub("participation", "{}");
     bakery

@@ -44,8 +44,8 @@ impl PublicKeyHash {
     /// Parses the Tezos binary encoding.
     ///
     /// # Errors
-    /// Returns an error if the curve's tag is unknown. That includes tag 4 (tz5, ML-DSA-44), which
-    /// no supported protocol accepts as a consensus key.
+    /// Returns an error if the curve's tag is unknown. That includes the types of keys that Quorate
+    /// doesn't support, such as tz7.
     pub fn from_bytes(bytes: &[u8; Self::LEN]) -> Result<Self, ParseError> {
         Self::from_binary(bytes)
     }

@@ -24,6 +24,17 @@ const SET_DEPOSITS_LIMIT: u8 = 112;
 const UPDATE_CONSENSUS_KEY: u8 = 114;
 const UPDATE_COMPANION_KEY: u8 = 115;
 
+/// The tag of the operation that creates a stateful account.
+const INIT_ACCOUNT: u8 = 116;
+
+/// Starts the suffix that a stateful account's named key signs after the operations
+/// (`for_auth_signed_suffix`).
+///
+/// **Invariant:** a message with this suffix is never signed. Replacing such an account's keys is an
+/// ordinary call to itself, which the chain accepts only with this suffix. The `transaction`
+/// permission could otherwise give away the account and its stake for good.
+const NAMED_KEY_SUFFIX: u8 = 254;
+
 /// The properties of an operation that a signing policy can restrict.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Content {
@@ -74,6 +85,7 @@ impl Content {
             }
             REVEAL | TRANSACTION | DELEGATION | SET_DEPOSITS_LIMIT | UPDATE_CONSENSUS_KEY
             | UPDATE_COMPANION_KEY => return read_manager_operation(reader, tag),
+            INIT_ACCOUNT | NAMED_KEY_SUFFIX => return Err(DecodeError::StatefulAccount),
             _ => return Err(unsupported_operation(tag)),
         };
 
@@ -115,7 +127,7 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<Content, D
 
     let name = match tag {
         REVEAL => {
-            read_key_with_proof(reader)?;
+            read_key_with_proof(reader, tag)?;
             OperationName::Reveal
         }
         TRANSACTION => transaction::read(reader, &source)?,
@@ -128,11 +140,11 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<Content, D
             OperationName::SetDepositsLimit
         }
         UPDATE_CONSENSUS_KEY => {
-            read_key_with_proof(reader)?;
+            read_key_with_proof(reader, tag)?;
             OperationName::UpdateConsensusKey
         }
         UPDATE_COMPANION_KEY => {
-            read_key_with_proof(reader)?;
+            read_key_with_proof(reader, tag)?;
             OperationName::UpdateCompanionKey
         }
         _ => return Err(unsupported_operation(tag)),
@@ -145,17 +157,24 @@ fn read_manager_operation(reader: &mut Reader<'_>, tag: u8) -> Result<Content, D
     })
 }
 
-/// Reads a public key and the optional proof of possession that accompanies a tz4 key.
-fn read_key_with_proof(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+/// Reads the public key and the optional proof of possession of the operation with this `tag`.
+fn read_key_with_proof(reader: &mut Reader<'_>, tag: u8) -> Result<(), DecodeError> {
     const PROOF: &str = "proof of possession";
+
+    // A tz4 key's proof has 96 bytes. Other keys have one only as consensus keys, from protocol 027 on.
+    let (lengths, expected): (&[usize], _) = match tag {
+        UPDATE_CONSENSUS_KEY => (&[64, 96], "64 or 96"),
+        _ => (&[96], "96"),
+    };
 
     reader.public_key()?;
     reader.optional(PROOF, |reader| {
         let offset = reader.offset();
-        match reader.length_prefixed(PROOF)?.len() {
-            96 => Ok(()),
-            found => Err(DecodeError::length(PROOF, offset, found, "96")),
+        let found = reader.length_prefixed(PROOF)?.len();
+        if !lengths.contains(&found) {
+            return Err(DecodeError::length(PROOF, offset, found, expected));
         }
+        Ok(())
     })?;
     Ok(())
 }

@@ -33,7 +33,7 @@ pub enum DecodeError {
     #[error("magic byte 0x{magic:02X} not allowed: {reason}")]
     Magic { magic: u8, reason: String },
     /// The operation tag doesn't match the magic byte.
-    #[error("tag {tag} is not a valid {expected} tag in any supported protocol ({PROTOCOLS})")]
+    #[error("tag {tag} is not a valid {expected} tag in {PROTOCOLS}")]
     ConsensusTag { tag: u8, expected: Kind },
     /// A preattestation or attestation uses the layout for a different curve.
     #[error("tag {tag} is for {signers} keys, but this key is {curve}")]
@@ -68,6 +68,15 @@ pub enum DecodeError {
     /// The operation tag isn't recognized.
     #[error("operation tag {tag} is unknown; this version supports {PROTOCOLS}")]
     OperationUnknown { tag: u8 },
+    /// The operation belongs to a stateful account, or creates one.
+    #[error(
+        "Quorate does not sign for stateful accounts, because such a signature can replace the \
+         account's keys; sign this operation with another wallet"
+    )]
+    StatefulAccount,
+    /// The operation contains a tz7 key or address.
+    #[error("the {field} at byte {offset} is a tz7 key, which Quorate does not support")]
+    Tz7Key { field: &'static str, offset: usize },
     /// A batch contains an operation that can't be batched.
     #[error("{name} cannot be batched, but the message contains {count} operations")]
     NotAlone { name: OperationName, count: usize },
@@ -88,7 +97,11 @@ impl DecodeError {
         }
         !matches!(
             self,
-            Self::Empty | Self::OperationRefused { .. } | Self::NotAlone { .. }
+            Self::Empty
+                | Self::OperationRefused { .. }
+                | Self::StatefulAccount
+                | Self::Tz7Key { .. }
+                | Self::NotAlone { .. }
         )
     }
 

@@ -7,7 +7,10 @@
 use super::DecodeError;
 use crate::{Curve, PublicKey, PublicKeyHash};
 
-const KNOWN_CURVES: &str = "a curve tag from 0 (tz1) to 3 (tz4)";
+/// Takes the place of the curve tag in a tza address, which belongs to a stateful account.
+pub(super) const TZA_TAG: u8 = 255;
+
+const TZ7_TAG: u8 = 7;
 
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
@@ -30,6 +33,11 @@ impl<'a> Reader<'a> {
 
     pub(super) const fn is_empty(&self) -> bool {
         self.rest.is_empty()
+    }
+
+    /// Returns the next byte without consuming it.
+    pub(super) const fn peek(&self) -> Option<u8> {
+        self.rest.first().copied()
     }
 
     /// Consumes the next `count` bytes.
@@ -121,8 +129,8 @@ impl<'a> Reader<'a> {
         let offset = self.offset;
         let bytes: [u8; PublicKeyHash::LEN] = self.array(field)?;
         PublicKeyHash::from_bytes(&bytes).map_err(|_unknown_curve| {
-            let [found, ..] = bytes;
-            DecodeError::unknown(field, offset, found, KNOWN_CURVES)
+            let [tag, ..] = bytes;
+            unsupported_curve(field, offset, tag)
         })
     }
 
@@ -132,8 +140,8 @@ impl<'a> Reader<'a> {
 
         let offset = self.offset;
         let tag = self.u8(FIELD)?;
-        let curve = Curve::from_code(tag)
-            .map_err(|_unknown| DecodeError::unknown(FIELD, offset, tag, KNOWN_CURVES))?;
+        let curve =
+            Curve::from_code(tag).map_err(|_unknown| unsupported_curve(FIELD, offset, tag))?;
 
         let raw = self.slice(FIELD, curve.public_key_len())?;
         PublicKey::from_raw(curve, raw).map_err(|_invalid| {
@@ -151,5 +159,13 @@ impl<'a> Reader<'a> {
                 count: self.rest.len(),
             })
         }
+    }
+}
+
+fn unsupported_curve(field: &'static str, offset: usize, tag: u8) -> DecodeError {
+    match tag {
+        TZ7_TAG => DecodeError::Tz7Key { field, offset },
+        TZA_TAG => DecodeError::StatefulAccount,
+        _ => DecodeError::unknown(field, offset, tag, "a curve tag from 0 (tz1) to 3 (tz4)"),
     }
 }

@@ -4,7 +4,7 @@
 //! call aren't decoded.
 
 use super::natural;
-use super::reader::Reader;
+use super::reader::{Reader, TZA_TAG};
 use super::{DecodeError, OperationName};
 use crate::PublicKeyHash;
 
@@ -61,7 +61,8 @@ pub(super) fn read(
     })
 }
 
-/// Reads the destination, and returns its address unless it's a smart contract.
+/// Reads the destination, and returns its address unless it's a smart contract or a tza address,
+/// neither of which can be the source.
 fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, DecodeError> {
     const ACCOUNT_TAG: u8 = 0;
     const CONTRACT_TAG: u8 = 1;
@@ -71,6 +72,10 @@ fn read_destination(reader: &mut Reader<'_>) -> Result<Option<PublicKeyHash>, De
 
     let offset = reader.offset();
     match reader.u8(FIELD)? {
+        ACCOUNT_TAG if reader.peek() == Some(TZA_TAG) => {
+            reader.slice(FIELD, PublicKeyHash::LEN)?;
+            Ok(None)
+        }
         ACCOUNT_TAG => reader.public_key_hash(FIELD).map(Some),
         CONTRACT_TAG => {
             reader.slice(FIELD, CONTRACT_HASH_LEN)?;

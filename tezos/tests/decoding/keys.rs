@@ -252,7 +252,7 @@ fn a_hash_of_an_unknown_curve_is_refused() {
     assert!(encoded.starts_with("tz5"));
     assert_eq!(
         encoded.parse::<PublicKeyHash>().unwrap_err().to_string(),
-        "public key hash does not start with tz1, tz2, tz3 or tz4"
+        "Quorate does not support tz5 keys, only tz1, tz2, tz3 and tz4"
     );
 }
 
@@ -291,4 +291,28 @@ fn every_curve_has_the_prefixes_that_errors_list() {
             .to_string();
         assert!(Some(curve) != Curve::ALL.last() || unknown_tag.contains(prefixes.hash));
     }
+}
+
+#[test]
+fn a_key_of_an_unsupported_type_is_refused_by_name() {
+    fn error<T>(parsed: Result<T, ParseError>) -> String {
+        parsed.err().unwrap().to_string()
+    }
+    // The prefixes and lengths are from Octez's `base58.ml`.
+    let tz7 = |prefix: &[u8], length| cases::to_base58(prefix, &vec![1; length]);
+    let secret = tz7(&[2, 174, 177, 115], 65);
+    let encrypted = tz7(&[1, 130, 128, 114, 36], 89);
+
+    for error in [
+        error(tz7(&[6, 161, 174], 20).parse::<PublicKeyHash>()),
+        error(tz7(&[3, 162, 16, 82], 73).parse::<PublicKey>()),
+        error(SecretKey::parse(&secret)),
+        error(SecretKey::parse(&format!("unencrypted:{secret}"))),
+        error(format!("encrypted:{encrypted}").parse::<EncryptedSecretKey>()),
+    ] {
+        assert!(error.contains("does not support tz7 keys"), "{error}");
+    }
+
+    let rescue_key = cases::to_base58(&[130, 168, 237], &[1; 64]);
+    assert!(error(SecretKey::parse(&rescue_key)).contains("tz6"));
 }

@@ -144,7 +144,7 @@ fn the_protocol_data_of_a_block_has_a_size_limit() {
 
 #[test]
 fn attestations_with_a_wrong_tag_or_key_are_refused_r35() {
-    let no_such = "tag in any supported protocol ({protocols})";
+    let no_such = "tag in {protocols}";
     assert_refused(
         &attestation(),
         &[

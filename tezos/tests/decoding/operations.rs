@@ -1,7 +1,7 @@
 //! Tests how generic operations are classified, and that an error names the invalid field.
 
-use tezos::Curve;
 use tezos::message::{DecodeError, PROTOCOLS, SignableMessage};
+use tezos::{Curve, SecretKey};
 
 const SOURCE: [u8; 21] = [1; 21];
 const FEE_AND_LIMITS: [u8; 4] = [1, 2, 3, 4];
@@ -50,6 +50,7 @@ fn every_other_operation_is_refused_with_its_tag() {
                 by_name += 1;
             }
             DecodeError::OperationUnknown { tag: found } => assert_eq!(found, tag),
+            DecodeError::StatefulAccount => assert!([116, 254].contains(&tag), "{tag}"),
             other => panic!("{tag}: {other}"),
         }
     }
@@ -214,4 +215,59 @@ fn an_operation_error_names_the_invalid_field_r35() {
         decode_error(&reveal),
         "the public key at byte 59 is not a p256 public key"
     );
+}
+
+#[test]
+fn only_a_consensus_key_can_have_a_64_byte_proof() {
+    let key = SecretKey::generate(Curve::Ed25519).unwrap();
+    let with_proof = |tag, length: u8| {
+        let proof = [&[0xff, 0, 0, 0, length][..], &vec![9; length.into()]].concat();
+        let key = key.public_key().as_raw();
+        [&[tag][..], &SOURCE, &FEE_AND_LIMITS, &[0], key, &proof].concat()
+    };
+
+    for length in [64, 96] {
+        let decoded = operation(&[&with_proof(114, length)]).unwrap();
+        assert_eq!(names(&decoded), ["update_consensus_key"]);
+    }
+    assert_eq!(
+        decode_error(&with_proof(114, 65)),
+        "the proof of possession at byte 93 has 65 bytes; expected 64 or 96"
+    );
+    for tag in [107, 115] {
+        assert_eq!(
+            decode_error(&with_proof(tag, 64)),
+            "the proof of possession at byte 93 has 64 bytes; expected 96"
+        );
+    }
+}
+
+#[test]
+fn any_call_to_a_tza_address_counts_as_a_transaction() {
+    // Apart from its tag, this is the source's own address.
+    let tza = [&[0, 255][..], &SOURCE[1..]].concat();
+    let stake = [0xff, 6, 0, 0, 0, 2, 3, 11];
+
+    for parameters in [&[0][..], &stake] {
+        let decoded = operation(&[&transaction(&tza, parameters)]).unwrap();
+        assert_eq!(names(&decoded), ["transaction"]);
+    }
+}
+
+#[test]
+fn unsupported_accounts_and_keys_are_named_without_suggesting_an_upgrade() {
+    let from_tza = [&[110, 255][..], &[1; 20], &FEE_AND_LIMITS, &[0]].concat();
+    let register_tz7 = [&[114][..], &SOURCE, &FEE_AND_LIMITS, &[7], &[1; 73], &[0]].concat();
+    let pay_tz7 = transaction(&[&[0, 7][..], &[1; 20]].concat(), &[0]);
+
+    for (content, name) in [
+        (from_tza, "stateful account"),
+        (vec![116], "stateful account"),
+        (register_tz7, "tz7"),
+        (pay_tz7, "tz7"),
+    ] {
+        let error = operation(&[&content]).unwrap_err();
+        assert!(error.to_string().contains(name), "{error}");
+        assert!(!error.may_need_newer_protocol(), "{error}");
+    }
 }

@@ -113,6 +113,22 @@ proptest! {
         prop_assert_eq!(SignableMessage::decode(sample.curve, longer), Err(trailing));
     }
 
+    /// With such a signature, the `transaction` permission could replace the account's keys.
+    #[test]
+    fn an_operation_with_a_stateful_accounts_suffix_is_refused_r52(
+        sample in operations(),
+        chain_and_keyring in any::<([u8; 4], [u8; 32])>(),
+        key_name in "[a-z_]{0,40}",
+    ) {
+        let (chain, keyring) = chain_and_keyring;
+        let name_length = u32::try_from(key_name.len()).unwrap().to_be_bytes();
+        let suffix = [&[0xfe, 0][..], &chain, &keyring, &name_length, key_name.as_bytes()].concat();
+
+        let error = SignableMessage::decode(sample.curve, [sample.bytes, suffix].concat()).unwrap_err();
+        prop_assert!(error.to_string().contains("stateful account"), "{}", error);
+        prop_assert!(!error.may_need_newer_protocol());
+    }
+
     /// A batch has no length prefix, so truncating it between two operations leaves a valid batch.
     #[test]
     fn a_truncated_batch_decodes_only_at_an_operation_boundary(

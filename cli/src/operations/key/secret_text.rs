@@ -10,7 +10,7 @@ use node::keys::share_file::ShareFile;
 use serde::Deserialize;
 use status::manual;
 use status::phrasing::join_with_or;
-use tezos::{EncryptedSecretKey, ParseError, SecretKey, TextPrefixes};
+use tezos::{Curve, EncryptedSecretKey, ParseError, SecretKey, TextPrefixes};
 use zeroize::Zeroizing;
 
 use super::full_key::FullKeyFile;
@@ -87,9 +87,14 @@ pub(crate) fn is_incomplete(text: &str) -> bool {
     if has_unclosed(text, '[', ']') || has_unclosed(text, '{', '}') {
         return true;
     }
-    // A closed JSON object is complete even without a secret key, as in a Ledger's wallet. Other
-    // text may be the start of a wrapped key, or the lines that Octez prints before the key.
-    !text.contains('}') && scan(text).keys.is_empty()
+    // A closed JSON object is complete even without a secret key, as in a Ledger's wallet.
+    if text.contains('}') {
+        return false;
+    }
+
+    // Other text may be the start of a wrapped key, or the lines that Octez prints before the key.
+    let Scan { keys, error } = scan(text);
+    keys.is_empty() && !matches!(error, Some(ParseError::Unsupported { .. }))
 }
 
 fn has_unclosed(text: &str, opening: char, closing: char) -> bool {
@@ -219,7 +224,11 @@ fn explain_missing_key(text: &str) -> String {
 }
 
 fn secret_prefixes() -> String {
-    join_with_or(TextPrefixes::all().map(|prefixes| prefixes.secret_key))
+    join_with_or(
+        Curve::ALL
+            .iter()
+            .map(|curve| curve.text_prefixes().secret_key),
+    )
 }
 
 fn contains_any(text: &str, patterns: &[&str]) -> bool {

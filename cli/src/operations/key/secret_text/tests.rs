@@ -1,5 +1,3 @@
-use tezos::Curve;
-
 use super::*;
 
 fn find_hash(text: &str, name: Option<&str>) -> Result<String, String> {
@@ -100,5 +98,20 @@ fn a_name_never_selects_another_key() {
     ] {
         let error = find_hash(&text, Some("baker")).unwrap_err();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_tz7_key_is_refused_by_name_without_waiting_for_more() {
+    let rest = "2rN3".repeat(24);
+    for text in [
+        format!("B8sk{rest}"),
+        format!("Hash: tz7{rest}\nSecret Key: encrypted:B8esk{rest}\n"),
+        format!(r#"[{{"name":"baker","value":"unencrypted:B8sk{rest}"}}]"#),
+    ] {
+        assert!(!is_incomplete(&text), "{text}");
+
+        let error = find_hash(&text, None).unwrap_err();
+        assert!(error.contains("tz7") && !error.contains(&rest), "{error}");
     }
 }
