@@ -223,7 +223,6 @@ impl SignerService {
 
     async fn reply(&self, client: ClientAddress, request: SignerRequest) -> HttpResponse {
         let key = request.key();
-        let is_proof_of_possession = matches!(request, SignerRequest::Prove(_));
         let reply = self.path.handle_client_request(client, request).await;
 
         let state = self.path.replica().state();
@@ -231,7 +230,6 @@ impl SignerService {
         reply.to_http_with(RefusalContext {
             enrolled,
             client,
-            is_proof_of_possession,
             is_threshold_key: self.path.is_threshold_key(&key),
         })
     }

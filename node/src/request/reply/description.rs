@@ -23,8 +23,6 @@ pub struct RefusalContext<'a> {
     /// The requested key, if it is enrolled. Its policy is needed to suggest a complete command.
     pub enrolled: Option<&'a EnrolledKey>,
     pub client: ClientAddress,
-    /// Whether the request is for a proof of possession.
-    pub is_proof_of_possession: bool,
     /// Whether the requested key is a threshold key.
     pub is_threshold_key: bool,
 }

@@ -116,13 +116,6 @@ impl Refused {
                 "signature version {version} is not supported for {key}: tz4 needs version 2 or \
                  later; use an Octez release for protocol 023 or later"
             ),
-            Refusal::NotAuthenticated if context.is_proof_of_possession => format!(
-                "missing authentication signature field: octez-client sends none for a proof of \
-                 possession. Run `quorate key prove-possession {key}` on a node, and pass its \
-                 output to octez-client with --consensus-key-pop or --companion-key-pop. For a proof \
-                 of another public key, see {} instead",
-                manual::section("signing-policies", "BLS multisig accounts")
-            ),
             Refusal::NotAuthenticated => format!(
                 "missing authentication signature field: key {key} accepts only requests signed by \
                  an authorized key; the baker's wallet must contain one of the keys listed by `GET \

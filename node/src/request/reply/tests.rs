@@ -120,27 +120,6 @@ async fn refusals_keep_the_phrases_of_octez_signer() {
     }
 }
 
-/// octez-client sends no authentication for a proof of possession, so the usual advice to import an
-/// authorized key wouldn't help.
-#[test]
-fn an_unauthenticated_proof_request_suggests_prove_possession() {
-    let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else {
-        panic!("not refused")
-    };
-    let text = refused.text(RefusalContext {
-        is_proof_of_possession: true,
-        ..RefusalContext::default()
-    });
-
-    for part in [
-        "quorate key prove-possession tz1VSUr",
-        "--consensus-key-pop",
-        "--companion-key-pop",
-    ] {
-        assert!(text.contains(part), "{text}");
-    }
-}
-
 #[tokio::test]
 async fn a_replayed_signature_has_the_same_response() {
     let signature = signature();
