@@ -11,6 +11,7 @@ mod key_warnings;
 mod list_edits;
 mod migrate;
 mod redundant_bakers;
+mod registration;
 mod repeated_enrollment;
 mod safety_stops;
 mod threshold;

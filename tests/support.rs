@@ -16,6 +16,7 @@ pub(crate) mod ops_port;
 pub(crate) mod piped;
 pub(crate) mod playbook;
 pub(crate) mod raw;
+pub(crate) mod registration;
 pub(crate) mod requests;
 pub(crate) mod restart;
 pub(crate) mod shimmed;

@@ -12,6 +12,7 @@ mod key_delivery;
 mod key_reports;
 mod key_status;
 pub mod objections;
+mod proofs;
 mod serve;
 mod types;
 mod watermarks;

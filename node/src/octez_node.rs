@@ -69,6 +69,8 @@ struct Header {
     chain_id: ChainId,
     level: Level,
     timestamp: Timestamp,
+    /// Only a registration needs this, so a proxy that omits it can't stop anything else.
+    protocol: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -453,6 +455,7 @@ mod tests {
             chain_id: ChainId::MAINNET,
             level: Level::new(100).unwrap(),
             timestamp,
+            protocol: None,
         })
     }
 

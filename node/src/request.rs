@@ -21,7 +21,7 @@ use tezos::{Digest, Kind, PublicKeyHash, Signature};
 pub enum SignerRequest {
     /// `POST /keys/<pkh>`
     Sign(SignRequest),
-    /// `GET /bls_prove_possession/<pkh>`
+    /// `GET /bls_prove_possession/<pkh>`, or an operator's request for a proof
     Prove(PossessionRequest),
     /// A fencing order for a cluster that was replaced by a recovery. Only nodes request these.
     Stop(FencingRequest),

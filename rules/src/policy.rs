@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, Content, Operation, SignableMessage};
-use tezos::possession::ProofOfPossession;
+use tezos::possession::{ProofOfPossession, RegistrationProof};
 use tezos::{
     ChainId, Curve, Kind, Level, OperationName, PublicKey, PublicKeyHash, Signature, authentication,
 };
@@ -83,6 +83,16 @@ pub enum Requester {
         /// The `authentication` query parameter: the client's signature of the request.
         authentication: Option<String>,
     },
+    /// An operator who needs the key's [`RegistrationProof`] instead of the plain proof.
+    ///
+    /// **Invariant:** only the admin socket creates this. A client that could choose the delegate
+    /// could register our new key for another baker before we do.
+    Registration {
+        /// The chain on which the key will be registered.
+        chain: ChainId,
+        /// The baker that will register the key.
+        delegate: PublicKeyHash,
+    },
 }
 
 /// The result of checking a request against its key's policy.
@@ -119,8 +129,10 @@ pub struct AllowedNonConsensus {
 pub enum NonConsensusMessage {
     /// One or more generic operations, such as transfers or ballots.
     Operation(Operation),
-    /// A BLS proof of possession.
+    /// A plain BLS proof of possession.
     Possession(ProofOfPossession),
+    /// The proof with which a baker registers the key.
+    Registration(RegistrationProof),
     /// A fencing order for the nodes of a lost cluster.
     FencingOrder(FencingOrder),
 }
@@ -264,6 +276,13 @@ fn check_possession(state: &State, request: &PossessionRequest) -> Result<Policy
         key: hash, bls_pk, ..
     } = request;
     let key = find_key(state, hash)?;
+    if let Requester::Registration { chain, delegate } = request.requester {
+        if bls_pk.is_some() {
+            return Err(Refusal::ForeignProof);
+        }
+        return check_registration(key, chain, delegate);
+    }
+
     let signed = authentication::possession_authentication_message(hash, bls_pk.as_ref());
     let possession =
         ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;
@@ -279,6 +298,21 @@ fn check_possession(state: &State, request: &PossessionRequest) -> Result<Policy
     Ok(PolicyDecision::NonConsensus(AllowedNonConsensus {
         key: key.public_key.clone(),
         subject: NonConsensusMessage::Possession(possession),
+    }))
+}
+
+fn check_registration(
+    key: &EnrolledKey,
+    chain: ChainId,
+    delegate: PublicKeyHash,
+) -> Result<PolicyDecision, Refusal> {
+    // A key that can't sign on the chain would stop its baker once it became active.
+    check_chain(key, chain)?;
+
+    let proof = RegistrationProof::new(&key.public_key, chain, delegate);
+    Ok(PolicyDecision::NonConsensus(AllowedNonConsensus {
+        key: key.public_key.clone(),
+        subject: NonConsensusMessage::Registration(proof),
     }))
 }
 
@@ -436,11 +470,17 @@ impl AllowedNonConsensus {
 }
 
 impl NonConsensusMessage {
+    /// Returns whether this is a proof of possession, in either form.
+    pub const fn is_proof(&self) -> bool {
+        matches!(self, Self::Possession(_) | Self::Registration(_))
+    }
+
     /// Returns the bytes to sign.
     pub fn message(&self) -> &[u8] {
         match self {
             Self::Operation(operation) => operation.bytes(),
             Self::Possession(possession) => possession.bytes(),
+            Self::Registration(registration) => registration.bytes(),
             Self::FencingOrder(order) => order.bytes(),
         }
     }
@@ -450,6 +490,7 @@ impl NonConsensusMessage {
         match self {
             Self::Operation(operation) => operation.digest(),
             Self::Possession(possession) => possession.digest(),
+            Self::Registration(registration) => registration.digest(),
             Self::FencingOrder(order) => order.digest(),
         }
     }
@@ -462,7 +503,8 @@ impl NonConsensusMessage {
             Self::Operation(operation) => permit_subject(operation, required_operations(operation)),
             Self::Possession(_) => PermitSubject::Possession,
             // Every policy allows an empty list of operations, so the key only has to be enabled.
-            Self::FencingOrder(_) => PermitSubject::Operation {
+            // `PermitSubject::Possession` would be refused for any key but a tz4.
+            Self::Registration(_) | Self::FencingOrder(_) => PermitSubject::Operation {
                 names: BTreeSet::new(),
                 ballots: BTreeSet::new(),
             },

@@ -18,6 +18,7 @@ use tezos::{Curve, Kind};
 
 use self::fixture::{DeviceCluster, LONG_ELECTION_TIMEOUTS, LONG_TIMEOUTS};
 use crate::support::raw;
+use crate::support::registration::request_registration_proof;
 use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation, level_round, quoted};
 
 /// The first byte of an operation. Nodes also send operations to check that a device works.
@@ -115,6 +116,23 @@ async fn a_device_signs_for_a_baker_with_a_newer_signature_version() {
     let response = raw::exchange_until_decided(fixture.world.port(1), &request).await;
     assert_eq!(response.status, 200, "{}", response.body);
     fixture.assert_no_complaints();
+}
+
+#[tokio::test]
+#[ignore = "in test-rest"]
+async fn a_device_is_never_asked_for_a_registration_proof() {
+    let models = [Model::OctezSigner];
+    let fixture = DeviceCluster::start(&models, &[Curve::Ed25519], LONG_TIMEOUTS).await;
+
+    let (succeeded, output) = request_registration_proof(&fixture.world, 1, &fixture.key()).await;
+    assert!(
+        !succeeded && output.contains("device's own tools"),
+        "{output}"
+    );
+
+    let device = fixture.device(1);
+    let is_proof = |message: &Vec<u8>| message.starts_with(b"Tezos");
+    assert!(!device.state().requests.iter().any(is_proof));
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ use status::Code;
 use test_kit::wait_for;
 use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
 
+use crate::support::registration::request_registration_proof;
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, attestation, plan, sign_with_retry};
 
 /// The baker's authorized key, which is one of the Octez sandbox accounts.
@@ -261,6 +262,12 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
         key.public_key()
             .verify_possession(key.public_key().as_raw(), &proof)
             .unwrap();
+
+        let (succeeded, output) = request_registration_proof(&world, 2, key.public_key()).await;
+        assert!(
+            !succeeded && output.contains("quorate key split"),
+            "{output}"
+        );
     }
 
     let key = first.full_key(&world);

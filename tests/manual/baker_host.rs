@@ -1,18 +1,19 @@
-//! Migrates bakers to Quorate with the commands in `docs/setups/import-watermarks.md`,
-//! `docs/operate/key-rotation.md` and `docs/operate/manager-operations.md`.
+//! Migrates bakers to Quorate with the commands in `docs/setups/import-watermarks.md` and
+//! `docs/operate/manager-operations.md`.
 
 mod connect;
 mod host;
 mod load_balancer;
 mod other_bakers;
 mod replaced_signer;
+mod rotation;
 mod settings;
 mod units;
 
 use std::sync::LazyLock;
 
 use serde_json::json;
-use tezos::{Curve, SecretKey, Signature};
+use tezos::{Curve, SecretKey};
 
 use self::host::BakerHost;
 use crate::support::manual::{block_after, confirmed};
@@ -297,157 +298,4 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
         step("## 1. Import any missing")
     ));
     migrate_back(&host);
-}
-
-/// Follows `docs/operate/key-rotation.md`. Until the new keys are active, `signer` signs.
-fn rotate(host: &BakerHost, new: &[(&str, SecretKey); 2], options: &str, signer: &str) {
-    let page = include_str!("../../docs/operate/key-rotation.md");
-    host.paste(block_after(page, "## Generate the keys with Octez"));
-    let rotate = block_after(page, "## 1. Create")
-        .trim()
-        .replace(" --generate", "");
-    let output = host.paste(&format!(
-        "{rotate} --baker $(cat /chain/baker) --yes {options}"
-    ));
-
-    let (_, next_steps) = output.split_once("Now connect your baker").unwrap();
-    for command in next_steps
-        .lines()
-        .filter_map(|line| line.strip_prefix("    "))
-    {
-        assert!(host.attest(1).ends_with(signer), "before {command}");
-        if command.starts_with("quorate") {
-            host.paste(&format!("{command} --yes"));
-        } else {
-            host.paste(&format!("runuser -u tezos -- {command}"));
-        }
-    }
-    assert!(host.attest(1).ends_with(signer));
-
-    activate(host, new);
-}
-
-/// Checks that the new keys are registered, and that the baker uses them once they are active.
-fn activate(host: &BakerHost, new: &[(&str, SecretKey); 2]) {
-    let [consensus, companion] = new.each_ref().map(|(_, key)| key.public_key().hash());
-    host.paste(&format!("CONSENSUS={consensus} COMPANION={companion}"));
-
-    for (role, key) in new {
-        let pending = host.paste(&format!("cat /chain/pending-{role}"));
-        let (hash, proof) = pending.split_once(' ').unwrap();
-        assert_eq!(hash, key.public_key().hash().to_string());
-        Signature::parse(Curve::Bls12_381, proof).unwrap();
-        assert_eq!(
-            proof,
-            host.paste(&format!("quorate key prove-possession {hash} 2>/dev/null"))
-        );
-    }
-
-    let unauthenticated = "octez-client import secret key a http://127.0.0.1:6732/$CONSENSUS && octez-client sign message test for a";
-    host.assert_fails(unauthenticated, "no authorized key");
-
-    host.paste("echo $CONSENSUS $COMPANION >/chain/keys");
-    assert!(host.attest(900).ends_with(" quorate"));
-}
-
-/// Generates the keys that the mock `octez-client gen keys` will return.
-fn prepare_keys(host: &BakerHost) -> [(&'static str, SecretKey); 2] {
-    let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
-    host.write_wallet(
-        "prepared",
-        &new.each_ref()
-            .map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string())),
-    );
-    new
-}
-
-#[tokio::test]
-#[ignore = "needs root and systemd-nspawn"]
-async fn a_baker_with_a_ledger_gets_new_keys() {
-    let mut host = BakerHost::new();
-    let (baker, hash) = key(Curve::Ed25519);
-    let new = prepare_keys(&host);
-    host.write_wallet(
-        WALLET,
-        &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())],
-    );
-    host.start("packages", &hash).await;
-
-    host.assert_fails(
-        "quorate key import --file ~tezos/.tezos-client/secret_keys --name baker",
-        "key-rotation.md",
-    );
-    rotate(
-        &host,
-        &new,
-        "--authorized-key $(quorate connect --request-key --yes)",
-        "old",
-    );
-}
-
-#[tokio::test]
-#[ignore = "needs root and systemd-nspawn"]
-async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
-    let mut host = BakerHost::new();
-    let (baker, hash) = key(Curve::P256);
-    let new = prepare_keys(&host);
-    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
-    host.start("packages", &hash).await;
-    connect::enroll(&host, &hash, "$WALLET");
-    host.paste("quorate connect 127.0.0.2 --yes");
-
-    rotate(&host, &new, "", "quorate");
-    host.paste("! quorate key list | grep update_consensus_key");
-
-    // A second baker's wallet looks like this if its operator skipped step 2.
-    host.paste("cp $WALLET/before-quorate-2/* $WALLET && systemctl restart $BAKER");
-    host.check_fails_with(
-        "wallet_lacks_key",
-        &[&new[0].1.public_key().hash().to_string()],
-    );
-    host.paste("quorate connect --yes");
-    assert!(host.attest(1).ends_with(" quorate"));
-}
-
-#[tokio::test]
-#[ignore = "needs root and systemd-nspawn"]
-async fn a_baker_is_ready_only_once_it_has_loaded_its_new_keys() {
-    let mut host = BakerHost::new();
-    let (baker, hash) = key(Curve::Ed25519);
-    let new = prepare_keys(&host).map(|(_, key)| key.public_key().hash());
-    host.write_wallet(WALLET, &[local_entry("baker", &baker)]);
-    host.start("packages", &hash).await;
-    let restart_with = |aliases: &str| {
-        host.paste(&format!(
-            "echo BAKER_KEY={aliases} >>/etc/default/octez-baker; systemctl restart $BAKER"
-        ));
-        host.attest(1);
-    };
-    let wait_for_report = |is_ready: bool| {
-        units::wait_until(
-            &host,
-            &format!("grep -q {is_ready} /volumes/quorate/readiness.json"),
-        );
-    };
-
-    host.paste(&format!(
-        "quorate key rotate /prepared --baker {hash} --authorized-key none --yes &&
-        quorate connect 127.0.0.2 --key {} --key {} --yes",
-        new[0], new[1]
-    ));
-    wait_for_report(true);
-
-    restart_with(&new[0].to_string());
-    assert!(host.check().contains("omits baker, which is still active"));
-    restart_with("baker");
-    assert!(host.check().contains("add that key to its command line"));
-    wait_for_report(false);
-
-    restart_with("");
-    host.paste("touch $WALLET/*");
-    assert!(!host.check().contains("Ready: "));
-
-    restart_with("");
-    assert!(host.check().contains("Ready: your baker can use"));
-    wait_for_report(true);
 }

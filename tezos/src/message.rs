@@ -27,5 +27,5 @@ pub use header::Kind;
 pub use name::{Ballot, OperationName};
 pub use operation::Operation;
 pub use preattestation::Preattestation;
-pub use protocols::{PROTOCOLS, is_known_protocol};
+pub use protocols::{PROTOCOLS, is_known_protocol, needs_registration_proof};
 pub use signable::{ConsensusMessage, SignableMessage};

@@ -1,8 +1,13 @@
-//! Proofs of possession, which show that the owner of a tz4 key has its secret.
+//! Proofs of possession, which show that the owner of a key has its secret.
+//!
+//! There are two forms. The plain [`ProofOfPossession`] exists only for tz4 keys, and covers only a
+//! public key. `reveal` takes it, and so does the registration of a consensus or companion key up to
+//! protocol 026. From 027 on, registering any key takes a [`RegistrationProof`] instead.
 
-use crate::{Curve, Digest, PublicKey};
+use crate::encoding::TextAndBinary as _;
+use crate::{ChainId, Curve, Digest, PublicKey, PublicKeyHash};
 
-/// The message that a proof of possession signs: a raw 48-byte public key. This is normally the
+/// The message that a plain proof of possession signs: a raw 48-byte public key. This is normally the
 /// signer's own key, but a request can name another tz4 key (`bls_pk`).
 ///
 /// Proofs use their own domain separation tag, so they can't serve as ordinary signatures.
@@ -36,5 +41,48 @@ impl ProofOfPossession {
     /// Returns the 48 bytes to sign.
     pub const fn bytes(&self) -> &[u8] {
         self.proved.as_raw()
+    }
+}
+
+/// The message with which a key agrees to be the consensus or companion key of one delegate on one
+/// chain (Octez, `consensus_key_proof_message` in `operation_repr.ml`).
+///
+/// A tz4 key signs it with [`prove_possession`](crate::SecretKey::prove_possession), and any other
+/// key with [`sign`](crate::SecretKey::sign).
+///
+/// **Invariant:** the message starts with a fixed label, whose first byte isn't the magic byte of
+/// any other message. A proof can therefore never serve as a block, a vote or an operation.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct RegistrationProof {
+    bytes: Vec<u8>,
+    digest: Digest,
+}
+
+impl RegistrationProof {
+    const LABEL: &[u8] = b"Tezos consensus key";
+
+    /// Creates the message that lets `delegate` register `key` on `chain`.
+    #[must_use]
+    pub fn new(key: &PublicKey, chain: ChainId, delegate: PublicKeyHash) -> Self {
+        let bytes = [
+            Self::LABEL,
+            chain.as_bytes(),
+            &delegate.to_bytes(),
+            &key.to_binary(),
+        ]
+        .concat();
+
+        let digest = Digest::of(&bytes);
+        Self { bytes, digest }
+    }
+
+    /// Returns the BLAKE2b-256 hash of the message.
+    pub const fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Returns the bytes to sign.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 }

@@ -13,6 +13,7 @@ mod examples;
 mod generate;
 mod import;
 mod list;
+mod prove;
 mod reload;
 mod rotate;
 mod seal;
@@ -23,15 +24,12 @@ use std::path::Path;
 
 use clap::Subcommand;
 use node::run::harden;
-use tezos::PublicKeyHash;
 
 use super::shared::args::Json;
 use super::shared::key_change::KeyArgs;
 use super::shared::onboarding::AddArgs;
 use crate::Result;
-use crate::local::with_node;
-use crate::operations::key::parse::key_hash;
-use crate::ui::{Progress, Prompt, output};
+use crate::ui::Prompt;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -135,12 +133,13 @@ pub(super) enum Command {
     ///
     /// Shows the changes and asks for confirmation. Keys that aren't in the file stay unchanged.
     Apply(apply::ApplyArgs),
-    /// Print the proof of possession of a tz4 key
-    ProvePossession {
-        /// Public key hash (tz4...)
-        #[arg(value_parser = key_hash)]
-        key: PublicKeyHash,
-    },
+    /// Print the proof of possession that registers a key
+    ///
+    /// From protocol 027 on, registering any consensus or companion key requires a proof for your
+    /// baker and its chain, so pass `--baker`. Without that option, this prints the plain proof of a
+    /// tz4 key, which is for a registration up to protocol 026, or for `reveal`.
+    #[command(after_help = examples::PROVE_POSSESSION)]
+    ProvePossession(prove::ProveArgs),
 }
 
 impl Command {
@@ -167,16 +166,7 @@ impl Command {
             Self::Enable(args) => args.run(config_file),
             Self::Apply(args) => args.run(config_file),
             Self::List(args) => list::run(config_file, args.json),
-            Self::ProvePossession { key } => prove_possession(config_file, key),
+            Self::ProvePossession(args) => args.run(config_file),
         }
     }
-}
-
-fn prove_possession(config_file: &Path, key: PublicKeyHash) -> Result<()> {
-    let proof = with_node(config_file, async |node| {
-        let _progress = Progress::start("Waiting for the proof of possession");
-        node.prove_possession(key).await
-    })?;
-    output::line(&proof.to_string());
-    Ok(())
 }

@@ -25,7 +25,7 @@ use rules::member::Fingerprint;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use status::{Overview, Status};
-use tezos::{PublicKeyHash, Signature};
+use tezos::{ChainId, PublicKeyHash, Signature};
 
 use crate::Result;
 use crate::ui::Progress;
@@ -211,9 +211,20 @@ impl AdminClient {
         self.post("/keys/shares", &delete_old).await
     }
 
-    /// Returns the proof of possession of a BLS key.
+    /// Returns the plain proof of possession of a BLS key.
     pub async fn prove_possession(&self, key: PublicKeyHash) -> Result<Signature> {
         self.post("/keys/prove", &key).await
+    }
+
+    /// Returns the proof with which `baker` can register `key` on `chain`, from protocol 027 on.
+    pub async fn prove_registration(
+        &self,
+        key: PublicKeyHash,
+        chain: ChainId,
+        baker: PublicKeyHash,
+    ) -> Result<Signature> {
+        self.post("/keys/prove-registration", &(key, chain, baker))
+            .await
     }
 
     /// Sends secret keys to the nodes with these fingerprints. Returns a message for each failure.

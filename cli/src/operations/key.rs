@@ -33,5 +33,6 @@ pub(crate) mod secret_text;
 pub(crate) mod share_import;
 pub(crate) mod shares;
 pub(crate) mod split;
+pub(crate) mod split_commands;
 mod token;
 pub(crate) mod watermark_sources;

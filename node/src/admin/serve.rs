@@ -19,9 +19,8 @@ use rules::NodeId;
 use rules::change::StopRecords;
 use rules::command::{AUTO_MODE_FORMAT, ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
-use rules::policy::{PossessionRequest, Requester};
 use status::{Overview, Status};
-use tezos::{PublicKeyHash, Signature};
+use tezos::PublicKeyHash;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -30,13 +29,11 @@ use super::error::ApiError;
 use super::key_status::NodeKeyStatus;
 use super::types::{AddressRequest, BootstrapResponse, CommandContext, KeyReports, ReloadResponse};
 use super::watermarks::WatermarkExport;
-use super::{Admin, checks, key_reports, key_status};
+use super::{Admin, checks, key_reports, key_status, proofs};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::facts::{NodeNames, Roster};
 use crate::keys::PastFailures;
 use crate::peers::invitation::Invitation;
-use crate::request::SignerRequest;
-use crate::request::reply::{RefusalContext, Reply};
 
 /// How long a key listing waits for the first status message of each voter.
 const PEER_STATUS_WAIT: Duration = Duration::from_secs(1);
@@ -79,7 +76,8 @@ pub(crate) async fn serve(
         .route("/keys/status", post(key_statuses))
         .route("/keys/stops", post(stop_records))
         .route("/keys/shares", post(shares))
-        .route("/keys/prove", post(prove))
+        .route("/keys/prove", post(proofs::prove_possession))
+        .route("/keys/prove-registration", post(proofs::prove_registration))
         .route("/keys/send", post(send_keys))
         .route("/invitation", get(invitation).post(replace_invitation))
         .route("/commands", post(propose))
@@ -411,34 +409,4 @@ async fn replace_invitation(
         .replace_invitation(seen.as_ref(), new)
         .map(Json)
         .map_err(ApiError::conflict)
-}
-
-/// Returns a BLS key's proof of possession.
-async fn prove(
-    State(admin): State<Arc<Admin>>,
-    Json(key): Json<PublicKeyHash>,
-) -> Result<Json<Signature>, ApiError> {
-    let keys = admin
-        .cluster
-        .key_holder()
-        .ok_or_else(ApiError::no_cluster)?;
-    // Without `bls_pk`, the proof covers the key itself. `authorized_only` protects plain HTTP
-    // listeners, whereas this socket is protected by its file permissions.
-    let request = PossessionRequest {
-        key,
-        bls_pk: None,
-        requester: Requester::Operator,
-        authorized_only: false,
-    };
-
-    // The request originates here, so it has no forwarding context.
-    match keys.sign(SignerRequest::Prove(request), None).await {
-        Reply::Proven { proof } => Ok(Json(proof)),
-        Reply::Signed { .. } => Err(ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal error: expected a proof of possession, but got a signature",
-        )),
-        Reply::Refused(refused) => Err(ApiError::conflict(refused.text(RefusalContext::default()))),
-        Reply::Failed(failed) => Err(ApiError::new(StatusCode::BAD_GATEWAY, failed.to_string())),
-    }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
+use tezos::PublicKeyHash;
 
 use crate::request::reply::error_trace;
 
@@ -45,6 +46,14 @@ pub(crate) enum RequestError {
         /// The setting that enables the route.
         setting: &'static str,
     },
+    /// `POST /key_proof/<pkh>`, with which octez-client asks for a registration proof. We don't
+    /// serve it, because the client would choose the delegate that can register our key.
+    #[error(
+        "Quorate gives this proof only to its operator. Run `quorate key prove-possession {0} \
+         --baker ADDRESS` on a node, and pass its output to octez-client with --consensus-key-pop \
+         or --companion-key-pop"
+    )]
+    KeyProof(PublicKeyHash),
     /// A connection test such as `octez-client sign bytes 0x03`. This is a 403, because Octez
     /// reports a 400 as a bug of its own.
     #[error(
@@ -78,7 +87,7 @@ impl RequestError {
             Self::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             Self::Malformed(_) | Self::UnreadableBody(_) => StatusCode::BAD_REQUEST,
-            Self::Disabled { .. } | Self::TestMessage => StatusCode::FORBIDDEN,
+            Self::Disabled { .. } | Self::KeyProof(_) | Self::TestMessage => StatusCode::FORBIDDEN,
             Self::BodyTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyTimeout(_) => StatusCode::REQUEST_TIMEOUT,
         };

@@ -39,6 +39,9 @@ impl Route {
             (Some(parent @ "bls_prove_possession"), Some(key)) => {
                 parse_key(parent, key).map(Self::ProvePossession)
             }
+            (Some(parent @ "key_proof"), Some(key)) => {
+                Err(RequestError::KeyProof(parse_key(parent, key)?))
+            }
             (Some(parent @ "baker_ready"), Some(key)) => {
                 parse_key(parent, key).map(Self::BakerReady)
             }

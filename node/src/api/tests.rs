@@ -220,6 +220,22 @@ async fn key_list_and_proofs_of_possession_are_off_by_default() {
 }
 
 #[tokio::test]
+async fn a_client_is_told_how_to_obtain_a_registration_proof() {
+    let server = start_server(|config| config.allow_to_prove_possession = true).await;
+    let key = server.signer.key().hash();
+
+    let request = server
+        .post_request(r#"{"purpose":"consensus"}"#, "Connection: close\r\n")
+        .replace("/keys/", "/key_proof/");
+    let response = server.exchange(request).await;
+
+    assert_eq!(status(&response), 403);
+    let command = format!("quorate key prove-possession {key} --baker");
+    assert!(message(&response).contains(&command), "{response}");
+    assert_eq!(server.signer.signed(), 0);
+}
+
+#[tokio::test]
 async fn a_proof_of_possession_needs_an_authorized_signature() {
     let server = start_server(|config| config.allow_to_prove_possession = true).await;
     let [key, other, unknown] = [(); 3].map(|()| TestSigner::deterministic(Curve::Bls12_381).key());

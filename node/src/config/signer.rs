@@ -60,8 +60,8 @@ pub enum PlainHttp {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// The maximum size of a request body. Default 128 KiB; octez operations have at most 32 KiB,
-    /// or 64 KiB in hexadecimal.
+    /// The maximum size of a request body. Default 128 KiB, which is the size of the largest
+    /// signed operation in hexadecimal.
     #[serde(deserialize_with = "number::<1_024, 16_777_216, _, _>")]
     pub body_bytes_max: usize,
     /// The maximum size of a request's headers, which can't be less than hyper's read buffer.

@@ -29,7 +29,7 @@ impl SignError {
     }
 
     pub(super) fn no_proof_of_possession() -> Self {
-        Self::new("only a tz4 key has a proof of possession")
+        Self::new("only a tz4 key has a BLS proof of possession")
     }
 }
 

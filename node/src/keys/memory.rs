@@ -106,7 +106,7 @@ impl Signer for MemorySigner {
     fn sign_with_permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         let secret = Arc::clone(&self.secret);
         compute(self.public_key().curve(), move || {
-            let signature = if permit.is_possession() {
+            let signature = if permit.is_bls_proof() {
                 secret
                     .prove_possession(permit.message())
                     .ok_or_else(SignError::no_proof_of_possession)?

@@ -165,8 +165,8 @@ impl Signer for TokenSigner {
         let key = self.public_key.hash();
 
         async move {
-            // Only BLS (tz4) keys have a proof of possession, and PKCS#11 has no BLS keys.
-            if permit.is_possession() {
+            // PKCS#11 has no BLS keys.
+            if permit.is_bls_proof() {
                 return Err(SignError::no_proof_of_possession());
             }
             let signature = sign(&module, key, permit.message()).await?;

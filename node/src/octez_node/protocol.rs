@@ -1,4 +1,4 @@
-//! RPCs for upcoming protocol changes. Octez's default access list allows them.
+//! RPCs for the current protocol and upcoming changes. Octez's default access list allows them.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,22 @@ struct ProtocolOverride {
 }
 
 impl OctezNode {
+    /// Returns the hash of the head's protocol, provided that the head is current.
+    pub async fn protocol(&self) -> Result<String, OctezError> {
+        let head = self.synced_header().await?;
+        self.check_age(&head)?;
+
+        head.protocol.ok_or_else(|| {
+            OctezError::new(
+                &format!(
+                    "the octez-node at {} did not report its protocol",
+                    self.name()
+                ),
+                "use one whose responses aren't changed by a proxy",
+            )
+        })
+    }
+
     /// Returns the hash and first level of the protocol that is in its adoption period.
     pub(crate) async fn upcoming_protocol(
         &self,

@@ -54,7 +54,9 @@ pub(super) async fn authenticate(
                 possession_authentication_message(&key, prove.bls_pk.as_ref()),
                 authentication,
             ),
-            Requester::Operator => return Authentication::NotRequired,
+            Requester::Operator | Requester::Registration { .. } => {
+                return Authentication::NotRequired;
+            }
         },
         SignerRequest::Stop(_) => return Authentication::NotRequired,
     };

@@ -22,6 +22,7 @@ use rules::NodeId;
 use rules::command::Refusal;
 use rules::cost::Permission;
 use rules::mutant::{self, Mutant};
+use rules::policy::Requester;
 use tezos::{Digest, Sharing, Signature};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -79,8 +80,12 @@ impl ThresholdSigner {
         let key = request.key();
         let is_unsupported = match request {
             SignerRequest::Sign(_) => request.label() == "operation",
-            // The key's own proof of possession is stored with its shares.
-            SignerRequest::Prove(prove) => prove.permission() == Permission::ForeignProof,
+            // Only the key's plain proof of itself is stored with its shares. If shares signed a
+            // registration proof, one compromised node could choose the delegate.
+            SignerRequest::Prove(prove) => {
+                prove.permission() == Permission::ForeignProof
+                    || matches!(prove.requester, Requester::Registration { .. })
+            }
             // A fencing order.
             SignerRequest::Stop(_) => true,
         };

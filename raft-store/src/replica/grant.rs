@@ -32,7 +32,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use static_assertions::assert_not_impl_any;
 use tezos::message::ConsensusMessage;
-use tezos::{PublicKey, PublicKeyHash, Signature};
+use tezos::{Curve, PublicKey, PublicKeyHash, Signature};
 
 use super::outstanding::Ticket;
 use super::propose::{CommitError, Committed};
@@ -305,7 +305,7 @@ impl Permit {
     /// retry of the same request can obtain a new one.
     pub fn into_released(self, signature: Signature) -> Result<Released, SignatureError> {
         let signature = signature.normalized();
-        let verified = if self.is_possession() {
+        let verified = if self.is_bls_proof() {
             self.key.verify_possession(self.message(), &signature)
         } else {
             self.key.verify(self.message(), &signature)
@@ -336,10 +336,17 @@ impl Permit {
         self.subject.message()
     }
 
-    /// Returns whether this is a proof of possession, which has its own signature scheme.
+    /// Returns whether this is a proof of possession, on any curve.
     #[must_use]
-    pub const fn is_possession(&self) -> bool {
-        matches!(self.subject, NonConsensusMessage::Possession(_))
+    pub const fn is_proof(&self) -> bool {
+        self.subject.is_proof()
+    }
+
+    /// Returns whether this is a tz4 key's proof of possession, which has its own signature scheme.
+    /// The proofs of other keys are ordinary signatures.
+    #[must_use]
+    pub fn is_bls_proof(&self) -> bool {
+        self.is_proof() && self.key.curve() == Curve::Bls12_381
     }
 
     /// Returns the log entry that authorized this permit.

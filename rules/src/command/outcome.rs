@@ -212,7 +212,7 @@ pub enum Refusal {
     /// The chain has not reached this level.
     #[error("{requested} is far above the head of the chain, {head}")]
     AboveHead { requested: LevelRound, head: Level },
-    /// A threshold key was asked to sign a generic operation, or a proof for another key.
+    /// A threshold key was asked to sign a generic operation, or a proof that its shares don't store.
     #[error("a threshold key signs only blocks, preattestations and attestations")]
     SharedKey,
     /// A request for a threshold key isn't signed by any key in this node's `bakers` setting.

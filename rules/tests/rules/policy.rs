@@ -4,10 +4,11 @@ mod authorized_keys;
 mod costs;
 mod messages;
 
-use rules::command::{Advance, Enrollment, OperatorCommand, Refusal};
+use rules::command::{Advance, Enrollment, OperatorCommand, PermitSubject, Refusal};
 use rules::policy::{self, PolicyDecision, PossessionRequest, Request, Requester};
 use rules::state::{KeyRole, Policy};
 use tezos::message::SignableMessage;
+use tezos::possession::RegistrationProof;
 use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature, authentication};
 
 use crate::requests::{self, CHAIN, Cluster, OTHER_CHAIN, level_round, listed, message};
@@ -259,6 +260,63 @@ fn only_bls_keys_prove_possession_of_bls_keys() {
         unknown.prove(None, Requester::Operator),
         Some(Refusal::UnknownKey)
     );
+}
+
+#[test]
+fn a_key_proves_only_its_own_registration_and_only_on_its_chains() {
+    let delegate = tz1().public_key().hash();
+    let on = |chain| Requester::Registration { chain, delegate };
+
+    for curve in Curve::ALL {
+        let baker = Baker::with_policy(&SecretKey::generate(*curve).unwrap(), |policy| {
+            policy.authorized_keys = vec![tz1().public_key().clone()];
+        });
+        assert_eq!(
+            baker.prove(None, on(OTHER_CHAIN)),
+            Some(Refusal::ChainNotAllowed { chain: OTHER_CHAIN })
+        );
+        assert_eq!(
+            baker.prove(Some(&baker.key), on(CHAIN)),
+            Some(Refusal::ForeignProof)
+        );
+
+        let request = PossessionRequest {
+            key: baker.key.hash(),
+            bls_pk: None,
+            requester: on(CHAIN),
+            authorized_only: false,
+        };
+        let PolicyDecision::NonConsensus(allowed) =
+            policy::allow_possession(&baker.cluster.state, &request)
+        else {
+            panic!("a {curve} key cannot be registered")
+        };
+
+        let expected = RegistrationProof::new(&baker.key, CHAIN, delegate);
+        let subject = allowed.subject();
+        assert_eq!(subject.message(), expected.bytes());
+        assert_eq!(subject.digest(), expected.digest());
+        assert!(subject.is_proof());
+
+        // Every version and every policy accepts this entry.
+        let no_operations = PermitSubject::Operation {
+            names: [].into(),
+            ballots: [].into(),
+        };
+        assert_eq!(subject.to_permit_subject(), no_operations);
+    }
+}
+
+#[test]
+fn an_operation_is_not_a_proof() {
+    let baker = Baker::with_policy(&tz1(), |policy| {
+        policy.operations = [OperationName::Ballot].into();
+        policy.ballots = [Ballot::Yay].into();
+    });
+    let PolicyDecision::NonConsensus(allowed) = baker.allowed(&baker.request(ballot(0))) else {
+        panic!("a ballot is not a consensus message")
+    };
+    assert!(!allowed.subject().is_proof());
 }
 
 #[test]

@@ -37,22 +37,28 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>, keys: &[&KeyFacts]) -> Vec<Prob
 
         let lone_key = lone_key_by_chain.entry(key.chain).or_insert_with(|| {
             let mut delegates = facts.chain_of(key).delegates.iter();
-            delegates.find_map(|delegate| key_without_companion(&delegate.keys, &enabled))
+            delegates.find_map(|delegate| {
+                let consensus = key_without_companion(&delegate.keys, &enabled)?;
+                Some((delegate.address, consensus))
+            })
         });
-        problems.extend(lone_key.map(|consensus| unused_companion(key.hash, consensus)));
+        problems.extend(
+            lone_key.map(|(baker, consensus)| unused_companion(key.hash, baker, consensus)),
+        );
     }
     problems
 }
 
-/// Reports a `companion` key that has never attested, if a delegate with these `registered` keys
-/// needs it.
+/// Reports a `companion` key that has never attested, if `baker` needs it beside its `registered`
+/// keys.
 pub fn diagnose_unused_companion(
     companion: PublicKeyHash,
+    baker: PublicKeyHash,
     registered: &[DelegateKey],
     enabled: &BTreeSet<PublicKeyHash>,
 ) -> Option<Problem> {
     let consensus = key_without_companion(registered, enabled)?;
-    Some(unused_companion(companion, consensus))
+    Some(unused_companion(companion, baker, consensus))
 }
 
 /// Finds a tz4 consensus key that attests without DAL content, because it has no companion.
@@ -70,7 +76,11 @@ fn key_without_companion(
         .copied()
 }
 
-fn unused_companion(companion: PublicKeyHash, consensus: DelegateKey) -> Problem {
+fn unused_companion(
+    companion: PublicKeyHash,
+    baker: PublicKeyHash,
+    consensus: DelegateKey,
+) -> Problem {
     let consequence = match consensus.pending {
         Some(cycle) => format!("will lose its DAL rewards from cycle {cycle} on"),
         None => "is losing its DAL rewards".to_owned(),
@@ -78,9 +88,9 @@ fn unused_companion(companion: PublicKeyHash, consensus: DelegateKey) -> Problem
     let diagnosis =
         format!("The companion key {companion} is not registered, so your baker {consequence}");
     let fix = format!(
-        "Run the `set companion key` command that was printed when you created the key. If you \
-         no longer have it, see {}.",
-        manual::section("key-rotation", "3. Register the keys")
+        "Register it with the proof from `quorate key prove-possession {companion} --baker \
+         {baker}`, or without `--baker` up to protocol 026; see {}.",
+        manual::section("key-rotation", "Register a key manually")
     );
 
     // `Severity::Now` would suspend the monitoring pings, and so hide an outage of the baker.

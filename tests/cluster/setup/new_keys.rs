@@ -2,19 +2,24 @@
 //! `make test-install` follows this route across a cycle boundary.
 
 use serde_json::{Value, json};
+use test_kit::octez_node::{PROTOCOL_026, PROTOCOL_027};
 use tezos::sanitize::shell_quote;
+use tezos::{ChainId, PublicKey};
 
 use super::site::Site;
 use super::terminal::Terminal;
 use super::{AUTHORIZED_KEY, BAKER, GREETING, INVITE, join_both};
+use crate::support::registration::is_registration_proof;
 use crate::support::world::quorate;
 
 const REMAINING_STEPS: &str = "
     All 3 nodes are ready. ... Fault tolerance: 1 node.
     Now connect your baker. On the baker host, run as root:
         quorate connect * --key * --key *
-    ... octez-client set companion key for $BAKER to * --companion-key-pop *
+    ... unable to return to your current one, ...
+        octez-client set companion key for $BAKER to * --companion-key-pop *
         octez-client set consensus key for $BAKER to * --consensus-key-pop *
+    The chain accepts those commands only up to protocol 026. ... `quorate setup` ...
     Keep your current signer running ...";
 
 fn setup_until_invitation(site: &Site) -> Terminal {
@@ -41,7 +46,7 @@ fn site_in_cycle(cycle: u32) -> Site {
     let site = Site::new();
     let position = json!({ "level": 8_012_341, "cycle": cycle, "cycle_position": 341 });
     site.stub_rpc("current_level", &position);
-    site.stub_rpc("chain_id", &json!(tezos::ChainId::MAINNET));
+    site.stub_rpc("chain_id", &json!(ChainId::MAINNET));
     site.stub_rpc("constants", &json!({ "blocks_per_cycle": 14_400 }));
     site
 }
@@ -84,8 +89,61 @@ fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
     register(&site, "consensus", &json!({ "pkh": "$BAKER" }));
     site.run(1, "setup").exits_with(
         0,
-        "... octez-client set companion key for $BAKER to * * * Keep ...",
+        "... octez-client set companion key for $BAKER to * * * The chain ...",
     );
+}
+
+/// Runs `setup` again, and returns the key and the proof of each registration that it prints.
+fn printed_registrations(site: &Site) -> Vec<(PublicKey, String)> {
+    site.run(2, "setup >commands").exits_with(0, "...");
+
+    let commands = site
+        .sh(2, "grep -o 'text:unencrypted:.*' commands")
+        .unwrap();
+    let registrations = commands.lines().map(|line| {
+        let words = Vec::from_iter(line.split([':', ' ']));
+        (words[2].parse().unwrap(), words[4].to_owned())
+    });
+    registrations.collect()
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn setup_prints_the_proofs_for_the_chains_protocol_and_its_keys_then_sign() {
+    let site = Site::new();
+    site.set_protocol(Some(PROTOCOL_027));
+    let setup = setup_until_invitation(&site);
+    join_both(&site, &setup.join_command());
+    setup
+        .play("... (yes/no): «yes»")
+        .exits_with(0, "... --consensus-key-pop * Keep your current signer ...");
+
+    let baker = site.expand("$BAKER");
+    let patched_vienna = "PtViennaPatchedBeforeItsActivationAndUnknownToUs111";
+    for protocol in [PROTOCOL_026, PROTOCOL_027, patched_vienna] {
+        site.set_protocol(Some(protocol));
+        let registrations = printed_registrations(&site);
+        assert_eq!(registrations.len(), 2);
+
+        for (key, proof) in registrations {
+            let is_valid = if protocol == PROTOCOL_026 {
+                key.verify_possession(key.as_raw(), &proof.parse().unwrap())
+                    .is_ok()
+            } else {
+                is_registration_proof(&proof, &key, ChainId::MAINNET, &baker)
+            };
+            assert!(is_valid, "{protocol}: {key}");
+        }
+    }
+
+    let keys = printed_registrations(&site);
+    site.advance_chain(31);
+    for (protocol, level) in [(PROTOCOL_026, 8_012_372), (PROTOCOL_027, 8_012_373)] {
+        site.set_protocol(Some(protocol));
+        for (key, _) in &keys {
+            assert!(site.signs_with(key, 3, level), "{protocol}: {key}");
+        }
+    }
 }
 
 #[test]

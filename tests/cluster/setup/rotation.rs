@@ -2,6 +2,7 @@
 
 use node::admin::WatermarkExport;
 use serde_json::json;
+use test_kit::octez_node::PROTOCOL_027;
 use tezos::{Curve, OperationName, PublicKey, SecretKey};
 
 use super::site::{Site, UNATTENDED_SETUP};
@@ -96,6 +97,23 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
         site.fails_with(1, "key rotate new", error);
     }
     assert_eq!(site.key_file_count(1), 1);
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn only_a_registration_needs_the_protocol_and_never_guesses_it() {
+    let site = Site::new();
+    site.set_protocol(None);
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    write_wallet(&site, "consensus", "$OTHER_SECRET");
+
+    let error = site.script(1, "key rotate new --yes").unwrap_err();
+    assert!(error.contains("did not report its protocol"), "{error}");
+    assert!(!error.contains("set consensus key"), "{error}");
+
+    site.set_protocol(Some(PROTOCOL_027));
+    let commands = site.script(1, "key rotate new --yes").unwrap();
+    assert!(commands.contains("--consensus-key-pop edsig"), "{commands}");
 }
 
 #[test]

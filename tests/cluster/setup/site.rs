@@ -126,6 +126,11 @@ impl Site {
         self.octez_node.requests(last_segment)
     }
 
+    /// Sets the protocol of the head. With `None`, its header names none.
+    pub(super) fn set_protocol(&self, protocol: Option<&'static str>) {
+        self.octez_node.facts().protocol = protocol;
+    }
+
     pub(super) fn advance_chain(&self, levels: u32) {
         self.octez_node.facts().level += levels;
     }

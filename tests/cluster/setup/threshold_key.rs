@@ -22,6 +22,7 @@ fn documented_command(after: &str) -> String {
         ("/media/", "$DIR/5/"),
         (" REQUEST_KEY", " $CLIENT_KEY"),
         ("OLD_KEY", "$BAKER"),
+        ("--baker ADDRESS", "--baker $BAKER"),
         ("OCTEZ_NODE", "http://10.0.0.10:8732"),
     ];
     values.iter().fold(line.to_owned(), |line, (name, value)| {
@@ -94,7 +95,7 @@ fn baker_migrates_to_threshold_keys_and_replaces_a_node() {
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
 
     let commands =
-        "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
+        "... set consensus key for $BAKER to * --consensus-key-pop * ... experimental: ...";
     site.run(5, &format!("{} >made", documented_command("### 2. ")))
         .exits_with(0, commands);
     let (keys, passwords) = split_output(&site);

@@ -10,6 +10,7 @@ use tezos::{Curve, Kind, PublicKey};
 use tokio::process::Command;
 
 use crate::support::ceremony::{Ceremony, PASSWORD, PIN};
+use crate::support::registration::assert_proves_registration;
 use crate::support::stopped_node::softhsm;
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, quorate};
 
@@ -61,6 +62,7 @@ async fn copied_imported_and_sealed_keys_sign_on_three_hsms() {
     ];
     for key in &keys {
         sign_via_each_node(&mut world, key).await;
+        assert_proves_registration(&world, 2, key).await;
     }
 
     let hash = ceremony.consensus.public_key().hash().to_string();

@@ -5,10 +5,11 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tezos::{Curve, SecretKey};
+use tezos::{ChainId, Curve, PublicKey, SecretKey};
 
 use super::SETTINGS;
-use crate::support::world::{directory, quorate};
+use crate::support::registration::{DELEGATE, is_registration_proof};
+use crate::support::world::{CHAIN, directory, quorate};
 
 const SPLIT: &str = "key split --password-file password";
 
@@ -337,4 +338,55 @@ fn a_full_key_can_be_read_from_a_pipe() {
         output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"),
         "{output:?}"
     );
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn splitting_again_for_a_baker_saves_the_commands_for_both_protocols() {
+    let workdir = Workdir::new();
+    let first = workdir.output("key split --nodes 1,2,3 --companion --whole-key whole.key --json");
+    assert!(str::from_utf8(&first.stderr).unwrap().contains("`--baker`"));
+    let report: Value = serde_json::from_slice(&first.stdout).unwrap();
+    let password = report["whole_key_password"].as_str().unwrap();
+    workdir.write("password", password.as_bytes());
+    let first_commands = workdir.read("whole.key.txt");
+
+    let again = format!("{SPLIT} --nodes 1,2,3 --key whole.key --baker {DELEGATE}");
+    for (options, file, chain, label) in [
+        ("--out a", "whole.key.2.txt", ChainId::MAINNET, "Mainnet"),
+        // The pair's roles don't depend on which of its keys the operator has in mind.
+        (
+            &format!("--out b --role companion --chain {CHAIN}"),
+            "whole.key.3.txt",
+            CHAIN,
+            &CHAIN.to_string(),
+        ),
+    ] {
+        let printed = workdir.stderr(&format!("{again} {options}"));
+        let saved = workdir.read(file);
+        assert!(
+            printed.contains(file) && printed.contains(&saved),
+            "{printed}"
+        );
+        let (up_to_026, from_027) = saved.split_once("protocol 027").unwrap();
+        assert!(from_027.contains(label), "{saved}");
+
+        for (role, key) in [("consensus", &report), ("companion", &report["companion"])] {
+            let public: PublicKey = key["public_key"].as_str().unwrap().parse().unwrap();
+            let command = format!(
+                "set {role} key for {DELEGATE} to text:unencrypted:{public} --{role}-key-pop "
+            );
+            let [plain, registration] = [up_to_026, from_027]
+                .map(|text| text.split_once(&command).unwrap().1.lines().next().unwrap());
+
+            assert_eq!(plain, key["proof_of_possession"]);
+            assert!(is_registration_proof(
+                registration,
+                &public,
+                chain,
+                DELEGATE
+            ));
+        }
+    }
+    assert_eq!(workdir.read("whole.key.txt"), first_commands);
 }

@@ -403,17 +403,16 @@ async fn octez_client_accepts_every_command_in_docs_and_messages() {
         ("MY_BAKER", "baker"),
         ("NAME", "baker"),
         ("PUBLIC_KEY", &new.public_key().to_string()),
-        ("{key}", &new.public_key().to_string()),
+        (
+            "{arguments}",
+            &format!(
+                "set consensus key for baker to text:unencrypted:{} --consensus-key-pop {proof}",
+                new.public_key()
+            ),
+        ),
         ("PROOF", &proof),
         ("{address}", &hash),
-        ("{manager}", &hash),
         ("{name}", "consensus"),
-        ("{role}", "consensus"),
-        (
-            "unencrypted:{}",
-            &format!("unencrypted:{}", new.public_key()),
-        ),
-        ("-pop {}", &format!("-pop {proof}")),
     ];
 
     for mut command in commands {
@@ -421,9 +420,6 @@ async fn octez_client_accepts_every_command_in_docs_and_messages() {
         let rest = match command.rsplit(' ').next() {
             Some("message") => " test for baker",
             Some("0x03") => " for baker",
-            Some("text:unencrypted:{}" | "text:unencrypted:{key}") => {
-                &format!(" --consensus-key-pop {proof}")
-            }
             _ => "",
         };
         for (placeholder, value) in &values {

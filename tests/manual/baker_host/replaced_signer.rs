@@ -5,8 +5,9 @@ use tezos::Curve;
 use super::connect::assert_contains_all;
 use super::host::BakerHost;
 use super::other_bakers::{connected_baker, wait_for_port};
+use super::rotation::prepare_keys;
 use super::units::wait_until;
-use super::{key, local_entry, prepare_keys};
+use super::{key, local_entry};
 
 const SETTINGS: &str = "/etc/octez/instances/main/node.env";
 

@@ -98,8 +98,8 @@ impl PublicKey {
     /// other keys sign its BLAKE2b-256 hash.
     ///
     /// ECDSA signatures must have a low s, even though Octez accepts a high s for tz3. A block's
-    /// hash covers its signature, so releasing both forms would be double baking. To check a
-    /// signature from another signer, normalize it first.
+    /// hash covers its signature, so releasing both forms would give one block two hashes. To check
+    /// a signature from another signer, normalize it first.
     ///
     /// # Errors
     /// Returns an error if the signature does not verify.
@@ -128,7 +128,7 @@ impl PublicKey {
         }
     }
 
-    /// Verifies a proof of possession over `message`, the raw public key that is proved.
+    /// Verifies a tz4 key's [proof of possession](crate::possession) over `message`.
     ///
     /// # Errors
     /// Returns an error if the proof does not verify or this is not a tz4 key.

@@ -179,8 +179,8 @@ impl SecretKey {
         Signature::new(self.public.curve(), raw).normalized()
     }
 
-    /// Signs a proof of possession for `message`, a raw public key. Returns `None` unless this is a
-    /// tz4 key.
+    /// Signs the `message` of a [proof of possession](crate::possession) in the scheme for BLS
+    /// proofs. Returns `None` unless this is a tz4 key.
     #[must_use]
     pub fn prove_possession(&self, message: &[u8]) -> Option<Signature> {
         match &*self.secret {

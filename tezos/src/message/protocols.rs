@@ -1,14 +1,23 @@
-//! The Tezos protocols that the decoder supports.
+//! The Tezos protocols that Quorate supports. `docs/dev/messages.md` explains how to add one.
 
-/// The protocols whose message layouts this version supports. See `docs/dev/messages.md`.
-pub const PROTOCOLS: &str = "023 Seoul, 024 Tallinn and 025 Ushuaia";
+/// The protocols whose message layouts this version supports.
+pub const PROTOCOLS: &str = "protocols 023 (Seoul) to 025 (Ushuaia)";
+
+const SEOUL: &str = "PtSeouLouXkxhg39oWzjxDWaCydNfR3RxCUrNe4Q9Ro8BTehcbh";
+const TALLINN: &str = "PtTALLiNtPec7mE7yY4m3k26J8Qukef3E3ehzhfXgFZKGtDdAXu";
+const USHUAIA: &str = "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY";
+const USHUAIA_2: &str = "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy";
 
 /// Returns whether the protocol with this hash is one of [`PROTOCOLS`].
 pub fn is_known_protocol(hash: &str) -> bool {
-    [
-        "PtSeouLouXkxhg39oWzjxDWaCydNfR3RxCUrNe4Q9Ro8BTehcbh",
-        "PtTALLiNtPec7mE7yY4m3k26J8Qukef3E3ehzhfXgFZKGtDdAXu",
-        "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY",
-    ]
-    .contains(&hash)
+    [SEOUL, TALLINN, USHUAIA].contains(&hash)
+}
+
+/// Returns whether registering a key under this protocol takes a
+/// [`RegistrationProof`](crate::possession::RegistrationProof).
+///
+/// That includes every unknown protocol, because a patch before its activation would change
+/// Vienna's hash.
+pub fn needs_registration_proof(hash: &str) -> bool {
+    ![SEOUL, TALLINN, USHUAIA, USHUAIA_2].contains(&hash)
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use tezos::message::{DecodeError, Preattestation, SignableMessage, is_known_protocol};
+use tezos::message::{
+    DecodeError, Preattestation, SignableMessage, is_known_protocol, needs_registration_proof,
+};
 use tezos::{Ballot, ChainId, Curve, Kind, OperationName, PublicKeyHash};
 
 use crate::cases::{self, bytes, number, text};
@@ -151,7 +153,7 @@ fn emmy_blocks_are_refused() {
         let decoded = SignableMessage::decode(Curve::Bls12_381, bytes(&entry, "message_hex"));
         assert_eq!(
             decoded.unwrap_err().to_string(),
-            "the fitness does not match 023 Seoul, 024 Tallinn and 025 Ushuaia: its length at \
+            "the fitness does not match protocols 023 (Seoul) to 025 (Ushuaia): its length at \
              byte 83 is 17, not 33 or 37"
         );
     }
@@ -212,4 +214,20 @@ fn a_protocol_is_known_only_by_its_full_hash() {
     assert!(!is_known_protocol(
         "ProtoALphaALphaALphaALphaALphaALphaALphaALphaDdp3zK"
     ));
+}
+
+#[test]
+fn only_protocols_023_to_026_register_keys_with_the_plain_proof() {
+    for hash in [
+        "PtSeouLouXkxhg39oWzjxDWaCydNfR3RxCUrNe4Q9Ro8BTehcbh",
+        "PtTALLiNtPec7mE7yY4m3k26J8Qukef3E3ehzhfXgFZKGtDdAXu",
+        "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY",
+        "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy",
+    ] {
+        assert!(!needs_registration_proof(hash), "{hash}");
+    }
+
+    let vienna = "PtViennaBpBo7SqMhW2PbXBeBDnKS4QyyaBb3pQNkAx86WL8Ezc";
+    let unknown = "ProtoALphaALphaALphaALphaALphaALphaALphaALphaDdp3zK";
+    assert!(needs_registration_proof(vienna) && needs_registration_proof(unknown));
 }

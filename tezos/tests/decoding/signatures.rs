@@ -1,6 +1,7 @@
 //! Tests that signatures are the same as in Octez, and that each message has exactly one.
 
-use tezos::possession::ProofOfPossession;
+use tezos::message::{DecodeError, SignableMessage};
+use tezos::possession::{ProofOfPossession, RegistrationProof};
 use tezos::{
     Curve, Digest, PublicKey, PublicKeyHash, SecretKey, Signature, VerifyError, authentication,
 };
@@ -155,6 +156,28 @@ fn proofs_of_taquito_are_reproduced_and_verified() {
 
         let secret = SecretKey::parse(text(&entry, "secret_key")).unwrap();
         assert_eq!(secret.prove_possession(possession.bytes()).unwrap(), proof);
+    }
+}
+
+#[test]
+fn registration_proofs_are_reproduced_and_are_never_messages() {
+    for entry in cases::group("registrations") {
+        let secret = SecretKey::parse(text(&entry, "secret_key")).unwrap();
+        let key = secret.public_key();
+        let chain = text(&entry, "chain").parse().unwrap();
+        let registration =
+            RegistrationProof::new(key, chain, text(&entry, "baker").parse().unwrap());
+        let message = registration.bytes();
+        assert_eq!(message, bytes(&entry, "message_hex"));
+        assert_eq!(registration.digest(), Digest::of(message));
+
+        let proof = secret
+            .prove_possession(message)
+            .unwrap_or_else(|| secret.sign(message));
+        assert_eq!(proof.to_string(), text(&entry, "proof"));
+
+        let decoded = SignableMessage::decode(key.curve(), message.to_vec());
+        assert!(matches!(decoded, Err(DecodeError::Magic { .. })));
     }
 }
 

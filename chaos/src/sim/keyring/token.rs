@@ -88,7 +88,7 @@ impl Signer for Token {
         let key = self.stored_key();
 
         async move {
-            if permit.is_possession() {
+            if permit.is_bls_proof() {
                 return Err(SignError::new("proofs of possession are not simulated"));
             }
             let signature = signers.sign(&process, &key, permit.message()).await?;

@@ -62,3 +62,11 @@ Examples:
 
   # Read the current level from a different octez-node
   quorate key enable tz1... --head http://10.0.0.11:8732";
+
+pub(super) const PROVE_POSSESSION: &str = "\
+Examples:
+  # For a registration under protocol 027 or later
+  quorate key prove-possession tz4... --baker tz1...
+
+  # For a registration under protocol 026
+  quorate key prove-possession tz4...";

@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 
 use node::exit::ExitError;
 use rules::NodeId;
+use status::manual;
 use tezos::sanitize::shell_quote;
+use tezos::{ChainId, PublicKeyHash};
 
 use crate::Result;
 use crate::commands::shared::path;
-use crate::operations::key::registration;
+use crate::operations::key::parse::key_hash;
 use crate::operations::key::shares::experimental_notice;
 use crate::operations::key::split::{Split, SplitReport};
+use crate::operations::key::split_commands;
 use crate::ui::{Style, Text, output};
 
 #[derive(Debug, clap::Args)]
@@ -57,9 +60,22 @@ pub(in crate::commands) struct SplitArgs {
     /// key file
     #[arg(long, value_name = "N")]
     number: Option<u32>,
-    /// Role to use in the printed registration commands. Default for a new key: consensus
+    /// Role to use in the printed registration commands. Default: consensus
     #[arg(long, value_parser = ["consensus", "companion"])]
     role: Option<String>,
+    /// Address of the baker that will register the keys
+    ///
+    /// Without this option, the printed registration commands work only up to protocol 026.
+    #[arg(long, value_name = "ADDRESS", value_parser = key_hash)]
+    baker: Option<PublicKeyHash>,
+    /// Chain of that baker: mainnet or a chain ID
+    #[arg(
+        long,
+        default_value = "mainnet",
+        value_name = "CHAIN",
+        requires = "baker"
+    )]
+    chain: ChainId,
     /// Print JSON, including the passwords
     #[arg(long)]
     json: bool,
@@ -78,12 +94,14 @@ impl SplitArgs {
             password_file: self.password_file,
             number: self.number,
             role: self.role,
+            baker: self.baker,
+            chain: self.chain,
         };
         let report = split.run()?;
 
-        let commands = registration::commands(&split, &report);
+        let commands = split_commands::build(&split, &report);
         let commands_file = match &commands {
-            Some(commands) => registration::save(&split, commands),
+            Some(commands) => split_commands::save(&split, &report, commands),
             None => None,
         };
 
@@ -105,6 +123,14 @@ impl SplitArgs {
             return Err(ExitError::io(
                 "the generated passwords were lost, so the files that they protect cannot be \
                  opened; do not register or distribute this split, and repeat it with new paths",
+            ));
+        }
+
+        if commands.is_some() && split.baker.is_none() {
+            output::warning(&format!(
+                "without `--baker`, these keys can be registered only up to protocol 026. For \
+                 protocol 027 or later, see {}",
+                manual::section("threshold-signing", "Print the registration commands again")
             ));
         }
 
@@ -167,7 +193,7 @@ fn print_import_instructions(split: &Split, report: &SplitReport) {
 }
 
 fn print_next_commands(commands: Option<&str>, file: Option<&Path>) {
-    // There are no commands for an existing key without `--role`, which we assume is registered.
+    // There are no commands for an existing key that we assume is registered.
     let Some(commands) = commands else {
         output::paragraph(
             "Once all nodes have their shares, run `quorate key check` to delete the old ones.\n",

@@ -154,7 +154,7 @@ impl Cluster<'_> {
             enrolled,
             &self.status.rivals,
         );
-        needed.extend(self.unregistered_companions(registered, chain));
+        needed.extend(self.unregistered_companions(baker, registered, chain));
         problems.retain(|problem| {
             let is_registered = registered.iter().any(|key| Some(key.hash) == problem.key);
             !(problem.code == Code::CompanionUnregistered && is_registered)
@@ -169,7 +169,12 @@ impl Cluster<'_> {
         problems.extend(needed);
     }
 
-    fn unregistered_companions(&self, registered: &[DelegateKey], chain: ChainId) -> Vec<Problem> {
+    fn unregistered_companions(
+        &self,
+        baker: PublicKeyHash,
+        registered: &[DelegateKey],
+        chain: ChainId,
+    ) -> Vec<Problem> {
         let is_unused_companion = |hash: &&PublicKeyHash| {
             self.keys.enrolled(**hash).is_some_and(|key| {
                 key.policy.role == KeyRole::Companion
@@ -182,7 +187,7 @@ impl Cluster<'_> {
         enabled
             .iter()
             .filter(is_unused_companion)
-            .filter_map(|hash| diagnose_unused_companion(*hash, registered, &enabled))
+            .filter_map(|hash| diagnose_unused_companion(*hash, baker, registered, &enabled))
             .collect()
     }
 

@@ -1,59 +1,74 @@
-//! Builds the commands that put a new threshold key to use: enrolling it, connecting the baker and
-//! registering it on the chain.
+//! Builds the `octez-client` command that registers a consensus or companion key, and obtains the
+//! [proof](tezos::possession) that it needs.
 
-use std::path::PathBuf;
+use std::fmt::Display;
 
-use raft_store::disk;
+use node::admin::KeyReports;
+use node::exit::{Exit, ExitError};
+use rules::state::Chains;
+use tezos::{ChainId, Curve, PublicKey, PublicKeyHash, Signature};
 
-use super::split::{Split, SplitReport};
+use crate::Result;
+use crate::local::AdminClient;
 
-/// Returns the commands, or `None` for an existing key without `--role`, which is presumably
-/// registered already.
-pub(crate) fn commands(split: &Split, report: &SplitReport) -> Option<String> {
-    let role = match &split.role {
-        Some(role) => role.as_str(),
-        None if split.key_file.is_none() => "consensus",
-        None => return None,
-    };
-    let mut keys = vec![(role, &report.key)];
-    let mut enroll_option = format!("--role {role}");
-    if let Some(companion) = &report.companion {
-        keys.push(("companion", companion));
-        enroll_option = format!("--companion {}", companion.public_key_hash);
-    }
-
-    let mut connect_options = String::new();
-    let mut registrations = String::new();
-    for (role, key) in keys {
-        connect_options += &format!(" --key {}", key.public_key_hash);
-        // Spell out the public key instead of using a wallet alias. For a remote key, Octez stores
-        // whichever public key a node sends it.
-        registrations += &format!(
-            "octez-client --base-dir WALLET set {role} key for MY_BAKER to \
-             text:unencrypted:{} --{role}-key-pop {}\n",
-            key.public_key, key.proof_of_possession
-        );
-    }
-
-    Some(format!(
-        "# On one node, once all nodes have their shares:\n\
-         quorate key enroll {} {enroll_option} --head OCTEZ_NODE\n\n\
-         # On the baker host:\n\
-         quorate connect{connect_options}\n\n\
-         # With your manager key:\n\
-         {registrations}",
-        report.key.public_key_hash
-    ))
+/// The form of proof that a protocol accepts in a registration. No protocol accepts both.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ProofForm {
+    /// Up to protocol 026, a tz4 key needs its plain proof, and any other key must have none.
+    Plain,
+    /// From protocol 027 on, every key needs a proof for its baker on this chain.
+    Registration(ChainId),
 }
 
-/// Saves the commands next to the full key if possible, and returns the file. They must not travel
-/// with the shares, where a compromised node could substitute its own key.
-pub(crate) fn save(split: &Split, commands: &str) -> Option<PathBuf> {
-    let file = split.full_key_file.as_ref()?.with_added_extension("txt");
-    if file.exists() {
-        return None;
+impl ProofForm {
+    /// Asks the cluster for the proof with which `baker` registers `key`, if the key needs one.
+    pub(crate) async fn request(
+        self,
+        node: &AdminClient,
+        key: PublicKeyHash,
+        baker: PublicKeyHash,
+    ) -> Result<Option<Signature>> {
+        match self {
+            Self::Registration(chain) => node.prove_registration(key, chain, baker).await.map(Some),
+            Self::Plain if key.curve() == Curve::Bls12_381 => {
+                node.prove_possession(key).await.map(Some)
+            }
+            Self::Plain => Ok(None),
+        }
     }
+}
 
-    disk::write_atomically(&file, &[commands.as_bytes()]).ok()?;
-    Some(file)
+/// Returns what follows `octez-client` and its global options. `role` is Octez's word for it.
+pub(crate) fn client_arguments(
+    role: &str,
+    baker: impl Display,
+    key: &PublicKey,
+    proof: Option<&Signature>,
+) -> String {
+    // Spell out the public key instead of using a wallet alias. For a remote key, Octez stores
+    // whichever public key a node sends it.
+    let arguments = format!("set {role} key for {baker} to text:unencrypted:{key}");
+    match proof {
+        Some(proof) => format!("{arguments} --{role}-key-pop {proof}"),
+        None => arguments,
+    }
+}
+
+/// Returns the chain on which `key` can sign, unless the operator has to choose one.
+pub(crate) fn only_chain(key: PublicKeyHash, reports: &KeyReports) -> Result<ChainId> {
+    let policy = reports.chosen_policy(key).ok_or_else(|| {
+        ExitError::failed(format!(
+            "{key} is not enrolled; see `quorate key list`, or enroll it with `quorate key enroll`"
+        ))
+    })?;
+
+    if let Chains::Listed(chains) = &policy.chains
+        && let [chain] = Vec::from_iter(chains.keys())[..]
+    {
+        return Ok(*chain);
+    }
+    Err(ExitError::new(
+        Exit::Config,
+        format!("{key} is not limited to one chain; name your baker's chain with `--chain`"),
+    ))
 }

@@ -15,8 +15,10 @@ use node::peers::invitation::InvitationCode;
 use raft_store::disk::{self, FileError};
 use rules::NodeId;
 use serde::Serialize;
+use tezos::possession::RegistrationProof;
 use tezos::{
-    Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber,
+    ChainId, Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature,
+    SplitNumber,
 };
 
 use super::chosen_password::{self, Purpose};
@@ -45,6 +47,9 @@ pub(crate) struct Split {
     /// The lowest number that this split can have.
     pub(crate) number: Option<u32>,
     pub(crate) role: Option<String>,
+    /// The baker that will register the keys, on `chain`.
+    pub(crate) baker: Option<PublicKeyHash>,
+    pub(crate) chain: ChainId,
 }
 
 /// Where the full key is stored, and what that implies for this split.
@@ -78,6 +83,9 @@ pub(crate) struct SplitKey {
     pub(crate) public_key_hash: PublicKeyHash,
     pub(crate) public_key: PublicKey,
     pub(crate) proof_of_possession: Signature,
+    /// Set only if the baker is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) registration_proof: Option<Signature>,
     pub(crate) shares: Vec<WrittenShare>,
     #[serde(skip)]
     pub(crate) signers: ShareReport,
@@ -325,6 +333,9 @@ impl Split {
         let possession = key
             .prove_possession(public_key.as_raw())
             .ok_or_else(|| sharing_error(SharingError::Curve))?;
+        let registration_proof = self.baker.and_then(|baker| {
+            key.prove_possession(RegistrationProof::new(&public_key, self.chain, baker).bytes())
+        });
         let split = storage
             .number
             .map(|number| SplitNumber::new(key, sharing.id(), number));
@@ -358,6 +369,7 @@ impl Split {
             public_key_hash: hash,
             public_key,
             proof_of_possession: possession,
+            registration_proof,
             shares,
             // This describes the split as a whole, so the holder is a placeholder.
             signers: ShareReport::new(&sharing, NodeId(0)),

@@ -78,7 +78,9 @@ impl Rotate {
         let baker =
             Baker::choose(&octez_node, self.baker.or(machine.config()?.baker), None).await?;
 
-        let mut new_keys = self.enroll(machine, octez_node, baker.clone()).await?;
+        let mut new_keys = self
+            .enroll(machine, octez_node.clone(), baker.clone())
+            .await?;
         new_keys.retain(|key| !is_active(*key, &baker));
 
         // The operator must not register a key that has no failover, so we show the next steps only
@@ -92,7 +94,8 @@ impl Rotate {
                 );
                 return Ok(());
             }
-            register::show_steps(machine, baker.address, &new_keys).await
+            let how_to_repeat = "repeat this command without `--generate`";
+            register::show_steps(machine, &octez_node, &baker, &new_keys, how_to_repeat).await
         };
         finish.await.map_err(|error| self.with_resume_advice(error))
     }

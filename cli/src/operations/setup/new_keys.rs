@@ -131,7 +131,8 @@ async fn check_is_resuming(machine: &Machine, baker: &Baker) -> Result<()> {
 
 /// A cluster whose keys aren't active yet.
 pub(super) struct Migration {
-    manager: PublicKeyHash,
+    octez_node: OctezNode,
+    baker: Baker,
     unregistered: Vec<PublicKeyHash>,
 }
 
@@ -165,7 +166,11 @@ impl Migration {
 
         keys.retain(|hash| registered.iter().all(|key| key.hash != *hash));
         Ok(Some(Self {
-            manager,
+            octez_node,
+            baker: Baker {
+                address: manager,
+                keys: registered,
+            },
             unregistered: keys,
         }))
     }
@@ -178,7 +183,15 @@ impl Migration {
                 &[],
             )?;
         } else {
-            register::show_steps(machine, self.manager, &self.unregistered).await?;
+            let how_to_repeat = "run `quorate setup` again";
+            register::show_steps(
+                machine,
+                &self.octez_node,
+                &self.baker,
+                &self.unregistered,
+                how_to_repeat,
+            )
+            .await?;
         }
 
         output::paragraph(

@@ -82,7 +82,7 @@ impl DeviceSigner {
     }
 
     async fn sign_permit(self, permit: Permit) -> Result<Released, SignError> {
-        if permit.is_possession() {
+        if permit.is_proof() {
             return Err(SignError::new(
                 "the key is in a device; create the proof of possession with the device's own \
                  tools",

@@ -191,7 +191,7 @@ async fn a_permit_needs_a_signature_by_the_enrolled_key() {
     let key = secret.public_key();
 
     let first = permit(replica, allow(replica, key, noop())).await;
-    assert_eq!((first.message(), first.is_possession()), (&*noop(), false));
+    assert_eq!((first.message(), first.is_bls_proof()), (&*noop(), false));
 
     let signature = secret.sign(first.message());
     let released = first.into_released(signature.clone()).unwrap();
@@ -216,7 +216,7 @@ async fn an_ordinary_signature_is_rejected_as_a_proof_of_possession() {
     let allowed = allow();
 
     let proof = permit(replica, allowed).await;
-    assert!(proof.is_possession());
+    assert!(proof.is_bls_proof());
 
     let signature = secret.prove_possession(proof.message()).unwrap();
     let released = proof.into_released(signature.clone()).unwrap();

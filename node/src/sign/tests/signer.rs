@@ -162,7 +162,7 @@ impl Signer for TestSigner {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
             let signature = match &inner.secret {
-                Secret::Deterministic(secret) if permit.is_possession() => {
+                Secret::Deterministic(secret) if permit.is_bls_proof() => {
                     secret.prove_possession(permit.message()).unwrap()
                 }
                 Secret::Deterministic(_) | Secret::Random(_) => {
