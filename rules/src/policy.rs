@@ -213,14 +213,6 @@ pub(crate) fn check_chain(key: &EnrolledKey, chain: ChainId) -> Result<Level, Re
         .ok_or(Refusal::ChainNotAllowed { chain })
 }
 
-/// Returns whether a block that `key` signs has only one valid signature.
-///
-/// Anyone can derive a second one from a tz3 signature, and the two look like a double bake.
-#[must_use]
-pub fn can_bake_safely(key: PublicKeyHash) -> bool {
-    key.curve() != Curve::P256
-}
-
 /// Returns the key that a request is for.
 ///
 /// A placeholder is refused here, because `apply` must treat it as enabled to replay a stored log.

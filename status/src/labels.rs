@@ -118,7 +118,6 @@ labels! {
         CannotVote = "cannot_vote",
         NoBackup = "no_backup",
         Migrating = "migrating",
-        Tz3Bakes = "tz3_bakes",
         OpenKey = "open_key",
         OpenInvitation = "open_invitation",
         NoAlert = "no_alert",

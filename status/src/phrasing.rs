@@ -24,20 +24,6 @@ pub fn explain_unsupported_version(version: &str) -> String {
     )
 }
 
-/// Says why `key` shouldn't sign blocks, without final punctuation.
-pub fn explain_tz3_risk(key: PublicKeyHash) -> String {
-    format!(
-        "{key} is a tz3 key, and baking blocks with one can get you slashed even if you never \
-         double sign"
-    )
-}
-
-/// Returns the command that creates new keys. It names the baker, because the default may be another.
-pub fn rotation_command(baker: Option<PublicKeyHash>) -> String {
-    let baker = baker.map_or_else(|| "ADDRESS".to_owned(), |baker| baker.to_string());
-    format!("quorate key rotate DIR --generate --baker {baker}")
-}
-
 /// Formats a duration, rounded down to the largest unit that fits at least twice.
 pub fn duration(seconds: u64) -> String {
     match seconds {

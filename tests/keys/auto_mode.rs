@@ -13,7 +13,7 @@ use super::migrate::import_new_key;
 use crate::support::baker::Baker;
 use crate::support::new_node::NewNode;
 use crate::support::ops_port::wait_for_page;
-use crate::support::world::{CHAIN, EVERY_KIND, PATIENCE, World, attestation, level_round, plan};
+use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, plan};
 
 #[tokio::test]
 async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
@@ -120,7 +120,6 @@ async fn a_refused_command_activates_no_log_format_r36() {
         "enroll",
         &key,
         "--any-chain-from=0",
-        EVERY_KIND,
         "--generation=5",
         "--yes",
     ];
@@ -264,14 +263,7 @@ async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: Sig
 
 async fn enroll(world: &World, key: &PublicKey) {
     let key = key.to_string();
-    let args = [
-        "key",
-        "enroll",
-        &key,
-        "--any-chain-from=0",
-        EVERY_KIND,
-        "--yes",
-    ];
+    let args = ["key", "enroll", &key, "--any-chain-from=0", "--yes"];
     world.quorate(1, &args).await;
 }
 

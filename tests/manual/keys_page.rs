@@ -5,7 +5,7 @@ use tezos::{Curve, PublicKey, SecretKey};
 
 use crate::support::machine::Machine;
 use crate::support::manual::block_after;
-use crate::support::world::{CHAIN, EVERY_KIND, attestation, level_round, quoted};
+use crate::support::world::{CHAIN, attestation, level_round, quoted};
 
 const NODE_TOML: &str = r#"
 data_dir = "/var/lib/quorate"
@@ -81,10 +81,8 @@ impl Machine {
         let keys = self.paste("quorate key list --json | grep -oE '(ed|sp|p2|BL)pk[[:alnum:]]{50,}' | sort -u | xargs");
         assert_eq!(keys.split(' ').count(), count, "{keys}");
 
-        self.quorate(&format!(
-            "key enroll {keys} --chain {CHAIN}=1 {EVERY_KIND} --yes"
-        ))
-        .await;
+        self.quorate(&format!("key enroll {keys} --chain {CHAIN}=1 --yes"))
+            .await;
         self.paste("systemctl restart quorate");
         self.quorate("key check").await;
 

@@ -53,7 +53,7 @@ for node in "$N1" "$N2" "$N3"; do
   quorate --config "$node" key seal --password-file "$PASSWORD" < "$COMPANION"
 done
 
-quorate --config "$N1" key enroll "$KEY" --role baker --kind block,preattestation,attestation --chain "$CHAIN=$LEVEL" --yes
+quorate --config "$N1" key enroll "$KEY" --role baker --chain "$CHAIN=$LEVEL" --yes
 quorate --config "$N1" key enroll "$OFFLINE_KEY" --role baker --chain "$CHAIN=$LEVEL" --yes
 quorate --config "$N1" key enroll "$CONSENSUS_KEY" --role consensus --companion "$COMPANION_KEY" --chain "$CHAIN=$LEVEL" --yes
 

@@ -31,9 +31,6 @@ pub(crate) const CURVES: [Curve; 4] = [
     Curve::Bls12_381,
 ];
 
-/// The option without which a new tz3 key is refused.
-pub(crate) const EVERY_KIND: &str = "--kind=block,preattestation,attestation";
-
 /// How long a test waits for an expected event.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -13,7 +13,6 @@ use cli::dev::process::{NodeProcess, WaitOutcome};
 use lossyfs::Mount;
 use node::admin::KeyReport;
 use raft_store::disk;
-use rules::policy::can_bake_safely;
 use status::Status;
 
 use super::audit;
@@ -284,7 +283,8 @@ impl World {
                 "none"
             };
             arguments.extend(["--authorized-key", authorized_key]);
-            if !can_bake_safely(key.public_key.hash()) {
+            // The soak test starts with 0.13.0, which refuses a tz3 key without this.
+            if key.public_key.curve() == tezos::Curve::P256 {
                 arguments.extend(["--kind", "block,preattestation,attestation"]);
             }
             self.quorate(id, &arguments).await?;

@@ -220,7 +220,7 @@ impl Cluster {
         let missing = self.unenrolled_keys(first.id()).await?;
         try_join_all(missing.iter().map(|key| async move {
             let mut arguments = vec!["key", "enroll", key, "--yes", "--any-chain-from", "0"];
-            // The demo has no stake to lose, so even its tz3 key bakes.
+            // Tests and benchmarks also start 0.13.0, which refuses a tz3 key without this.
             arguments.extend(["--kind", "block,preattestation,attestation"]);
             if let Some(mode) = self.signatures {
                 arguments.extend(["--signatures", mode]);

@@ -755,15 +755,6 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         the_key(facts).policy.authorized_keys.clear();
         facts.is_loopback_only = true
     }),
-    ("a tz3 key that bakes", |facts| {
-        let mut key = facts.enrolled.remove(&hash(0)).unwrap();
-        key.hash = "tz3WXYtyDUNL91qfiCJtVUX746QpNv5i5ve5".parse().unwrap();
-        key.delegate.as_mut().unwrap().keys[0].hash = key.hash;
-        for node in &mut facts.nodes {
-            node.can_sign = [(key.hash, true)].into();
-        }
-        facts.enrolled.insert(key.hash, key);
-    }),
     ("open invitation", |facts| {
         facts.nodes[0].facts.diagnostics.invitation = Some(status::OpenInvitation {
             minutes_left: 42,

@@ -1,9 +1,10 @@
 //! Tests `quorate key rotate`. `manual::baker_host` covers the guide from start to finish.
 
 use node::admin::WatermarkExport;
+use rules::state::Policy;
 use serde_json::json;
 use test_kit::octez_node::PROTOCOL_027;
-use tezos::{Curve, OperationName, PublicKey, SecretKey};
+use tezos::{Curve, Kind, OperationName, PublicKey, PublicKeyHash, SecretKey};
 
 use super::site::{Site, UNATTENDED_SETUP};
 
@@ -13,6 +14,14 @@ fn write_wallet(site: &Site, name: &str, secret: &str) {
         "new/secret_keys",
         &json!([{ "name": name, "value": secret }]).to_string(),
     );
+}
+
+fn policy_of(site: &Site, hash: PublicKeyHash) -> Policy {
+    let export: WatermarkExport =
+        serde_json::from_str(&site.script(1, "watermarks export").unwrap()).unwrap();
+    let mut keys = export.keys.into_iter();
+    let key = keys.find(|key| key.public_key_hash == hash).unwrap();
+    key.enrolled.policy
 }
 
 #[test]
@@ -44,15 +53,7 @@ fn a_new_key_inherits_both_bakers_but_not_the_right_to_move_funds() {
         );
         assert_eq!(site.script(1, "key rotate new --yes").unwrap(), commands);
 
-        let export: WatermarkExport =
-            serde_json::from_str(&site.script(1, "watermarks export").unwrap()).unwrap();
-        export
-            .keys
-            .into_iter()
-            .find(|new| new.public_key_hash == key.public_key().hash())
-            .unwrap()
-            .enrolled
-            .policy
+        policy_of(&site, key.public_key().hash())
     };
 
     let policy = rotate_to(&first);
@@ -81,7 +82,6 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
     let site = Site::new();
     site.script(1, UNATTENDED_SETUP).unwrap();
 
-    let tz3 = SecretKey::generate(Curve::P256).unwrap().reveal();
     for (name, secret, error) in [
         (
             "other",
@@ -89,7 +89,6 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
             "has no key named `consensus` or `companion`",
         ),
         ("consensus", "$SECRET", "is already in use"),
-        ("consensus", tz3.as_str(), "is a tz3 key"),
         ("companion", "$OTHER_SECRET", "must be tz4"),
         ("consensus", "$OTHER_SECRET", "--yes"),
     ] {
@@ -97,6 +96,40 @@ fn unsuitable_keys_are_refused_before_anything_is_stored() {
         site.fails_with(1, "key rotate new", error);
     }
     assert_eq!(site.key_file_count(1), 1);
+}
+
+#[test]
+#[ignore = "in test-rest"]
+fn a_tz3_key_can_be_rotated_to_and_its_successor_always_bakes() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+
+    let rotate_to = |curve| {
+        let secret = SecretKey::generate(curve).unwrap();
+        let hash = secret.public_key().hash();
+        write_wallet(&site, "consensus", &secret.reveal());
+        site.script(1, "key rotate new --yes").unwrap();
+        site.stub_rpc(
+            "$BAKER/consensus_key",
+            &json!({ "active": { "pkh": hash } }),
+        );
+        hash
+    };
+    let bakes = |key| policy_of(&site, key).kinds.contains(&Kind::Block);
+    let forbid_blocks = |key| {
+        let edit = format!("key edit {key} --remove-kind block --yes");
+        site.script(1, &edit).unwrap();
+    };
+
+    let tz3 = rotate_to(Curve::P256);
+    assert!(bakes(tz3));
+    forbid_blocks(tz3);
+    let successor = rotate_to(Curve::Ed25519);
+    assert!(bakes(successor) && !bakes(tz3));
+
+    // Any other key lacks blocks only because its operator has chosen that.
+    forbid_blocks(successor);
+    assert!(!bakes(rotate_to(Curve::Ed25519)));
 }
 
 #[test]

@@ -91,33 +91,29 @@ new_key ed25519
 echo "$new" >consensus-key-of-$key
 expect 0 "${q[@]}" key enroll "$new" --role consensus --yes
 has_setting "$new" $authorized_key
-consensus_key=$new
 
-# tz3 keys
+# A tz3 key bakes like any other, whichever command enrolls it.
 new_key p256
 echo "$new" >"consensus-key-of-$new"
-expect 64 "${q[@]}" key add --baker "$new" --authorized-key $authorized_key --yes
-printed "key rotate DIR --generate --baker $new"
-declare_key "authorized_keys = ['$authorized_key']"
-expect 64 "${q[@]}" key apply keys.toml --yes
-printed 'kinds = ['
-expect 64 "${q[@]}" key enroll "$new" --authorized-key $authorized_key --yes
-read -ra advised < <(sed -n 's/^quorate: *quorate //p' stderr)
-expect 0 quorate "${advised[@]}"
-repeat quorate "${advised[@]}"
-repeat "${q[@]}" key enroll "$new" --yes
+expect 0 "${q[@]}" key add --baker "$new" --authorized-key $authorized_key --yes
 has_setting "$new" 'kinds: block'
-eventually sh -c "${q[*]} status --json | grep tz3_bakes"
 
+new_key p256
+expect 0 "${q[@]}" key enroll "$new" --authorized-key $authorized_key --yes
+has_setting "$new" 'kinds: block'
+
+new_key p256
+declare_key "authorized_keys = ['$authorized_key']"
+expect 0 "${q[@]}" key apply keys.toml --yes
+has_setting "$new" 'kinds: block'
+
+# One that was enrolled without blocks gets them only on request.
 expect 0 "${q[@]}" key edit "$new" --remove-kind block --yes
 expect 0 "${q[@]}" key apply keys.toml --yes
 enroll_again "$new"
 has_setting "$new" 'kinds: preattestation'
-
-new_key p256
-echo "$consensus_key" >"consensus-key-of-$new"
-expect 0 "${q[@]}" key enroll "$new" --authorized-key $authorized_key --yes
-has_setting "$new" 'kinds: preattestation'
+expect 0 "${q[@]}" key edit "$new" --add-kind block --yes
+has_setting "$new" 'kinds: block'
 
 # Offline copies
 expect 77 "${q[@]}" key rotate other-keys --generate --password-file weak --yes

@@ -16,7 +16,6 @@ pub(super) fn enroll(host: &BakerHost, hash: &str, dir: &str) {
     host.paste(&format!(
         "quorate key import --file {dir}/secret_keys --name baker &&
         quorate key enroll {hash} --role baker --chain mainnet=501 --operation failing_noop --yes \
-          --kind block,preattestation,attestation \
           --authorized-key $(quorate connect --request-key --yes)"
     ));
 }

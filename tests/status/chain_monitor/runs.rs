@@ -17,7 +17,7 @@ use tezos::{Curve, Kind, SecretKey};
 use tokio::time::{Instant, interval, sleep};
 
 use crate::support::bakery::{Bakery, MEMPOOL_RPC, monitoring_plan, preattestation, store_keys};
-use crate::support::world::{CHAIN, CURVES, EVERY_KIND, World, plan};
+use crate::support::world::{CHAIN, CURVES, World, plan};
 
 /// The variable that sets the number of runs. If set, the poll interval is five sixths of a level,
 /// as on Mainnet. Otherwise, polls are more frequent, so that the tests pass on a busy machine.
@@ -129,7 +129,6 @@ impl Runs {
                     hash,
                     "--yes",
                     "--override-stop",
-                    EVERY_KIND,
                     "--head",
                     &head,
                 ],
@@ -254,7 +253,7 @@ async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
 
     let hashes = runs.hashes();
     let chain = format!("{CHAIN}=1000");
-    let mut enroll = vec!["key", "enroll", "--yes", "--chain", &chain, EVERY_KIND];
+    let mut enroll = vec!["key", "enroll", "--yes", "--chain", &chain];
     enroll.extend(hashes.iter().map(String::as_str));
     first.nodes()[0].run(&enroll).await.unwrap();
 

@@ -1,12 +1,10 @@
 //! `quorate key enroll`: lets the cluster sign with a key.
 
-use std::env;
 use std::path::Path;
 
 use node::config::Config;
 use node::octez_node::OctezNode;
 use rules::change::Intent;
-use tezos::sanitize::shell_quote;
 
 use crate::Result;
 use crate::commands::shared::args::{AllowFarAhead, OverrideStop, PolicyArgs};
@@ -81,7 +79,6 @@ impl EnrollArgs {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
         let enroll = Enroll {
-            command_line: self.command_line(),
             keys: self.keys,
             companion: self.companion,
             head: self.head,
@@ -106,19 +103,6 @@ impl EnrollArgs {
             print_availability(&node, &enrolled).await;
             Ok(())
         })
-    }
-
-    /// Returns the command as it was typed, but without a URL that may contain a secret.
-    fn command_line(&self) -> String {
-        let has_secret = self.head.as_ref().is_some_and(OctezNode::may_be_secret);
-        let arguments = env::args_os().skip(1).map(|argument| {
-            let text = argument.to_string_lossy();
-            match text.find("http://").or_else(|| text.find("https://")) {
-                Some(url) if has_secret => format!("{}URL", text.split_at(url).0),
-                Some(_) | None => shell_quote(&argument),
-            }
-        });
-        format!("quorate {}", Vec::from_iter(arguments).join(" "))
     }
 }
 

@@ -93,7 +93,6 @@ async fn fill_in_defaults(
         baker: config.baker,
         pair: &[],
         syntax: Syntax::KeysFile,
-        how_to_name_kinds: "\n\n    kinds = [\"block\", \"preattestation\", \"attestation\"]",
         prompt,
     };
 

@@ -1,23 +1,19 @@
-//! Fills in the two settings of a policy whose obvious default would be dangerous: its
-//! [authorized keys](authorized_keys), and the [kinds of a tz3 key](tz3).
+//! Fills in the settings of a policy whose obvious default would be dangerous: its
+//! [authorized keys](authorized_keys), and the kinds of an enrolled tz3 key.
 //!
-//! The submodules decide for every command. This file applies their decisions for `key enroll` and
+//! The submodule decides for every command. This file applies its decisions for `key enroll` and
 //! `key apply`, which start from keys instead of a baker.
 
 pub(crate) mod authorized_keys;
-pub(crate) mod tz3;
 
 use node::admin::KeyReports;
 use node::octez_node::OctezNode;
 use rules::command::Edit;
-use rules::policy::can_bake_safely;
-use rules::state::KeyRole;
 use status::DelegateKey;
 use status::phrasing::join_with_and;
-use tezos::PublicKeyHash;
+use tezos::{Curve, PublicKeyHash};
 
 use self::authorized_keys::Syntax;
-use self::tz3::DefaultKinds;
 use crate::Result;
 use crate::local::AdminClient;
 use crate::operations::with_progress;
@@ -33,8 +29,6 @@ pub(super) struct Defaults<'a> {
     /// A consensus key and its companion key, if the command names them as such.
     pub(super) pair: &'a [PublicKeyHash],
     pub(super) syntax: Syntax,
-    /// How to repeat the command so that a tz3 key does bake.
-    pub(super) how_to_name_kinds: &'a str,
     pub(super) prompt: Prompt,
 }
 
@@ -42,7 +36,7 @@ impl Defaults<'_> {
     /// Completes the settings of each key, asking the operator at most once.
     pub(super) async fn fill_in(&self, mut keys: Vec<(PublicKeyHash, &mut Edit)>) -> Result<()> {
         for (key, settings) in &mut keys {
-            self.fill_in_kinds(*key, settings).await?;
+            self.keep_kinds_of_tz3_key(*key, settings);
         }
 
         self.resolve_authorized_keys(&mut keys, self.pair);
@@ -94,28 +88,14 @@ impl Defaults<'_> {
         });
     }
 
-    async fn fill_in_kinds(&self, key: PublicKeyHash, settings: &mut Edit) -> Result<()> {
-        if settings.kinds.is_some() || can_bake_safely(key) {
-            return Ok(());
+    /// Version 0.13.0 enrolled some tz3 keys without `block` although nobody had named their kinds.
+    /// A script that still names none must not give them blocks behind the operator's back.
+    fn keep_kinds_of_tz3_key(&self, key: PublicKeyHash, settings: &mut Edit) {
+        if key.curve() == Curve::P256
+            && let Some(policy) = self.reports.chosen_policy(key)
+        {
+            settings.kinds.get_or_insert_with(|| policy.kinds.clone());
         }
-        if let Some(policy) = self.reports.chosen_policy(key) {
-            settings.kinds = Some(policy.kinds.clone());
-            return Ok(());
-        }
-
-        let role = settings.role.unwrap_or(KeyRole::Baker);
-        match tz3::default_kinds(key, role, &self.registered_keys(key).await) {
-            DefaultKinds::OfRole => {}
-            DefaultKinds::WithoutBlocks => {
-                output::paragraph(&tz3::explain_missing_blocks(key));
-                settings.kinds = Some(tz3::VOTES.into());
-            }
-            DefaultKinds::MustBeNamed => {
-                let rotation = tz3::advise_rotation((role == KeyRole::Baker).then_some(key));
-                return Err(tz3::refusal(key, &rotation, self.how_to_name_kinds));
-            }
-        }
-        Ok(())
     }
 
     /// Returns no keys if the lookup fails, which leaves the choice to the operator.

@@ -19,8 +19,8 @@ use tezos::{Curve, PublicKey, PublicKeyHash};
 use self::repetition::Request;
 use super::apply::check_signature_modes;
 use super::change::nothing_changed;
+use super::defaults::Defaults;
 use super::defaults::authorized_keys::Syntax;
-use super::defaults::{Defaults, tz3};
 use super::dropped_items;
 use super::observation_period::{first_level, require_monitor};
 use super::parse::KeyRef;
@@ -46,8 +46,6 @@ pub(crate) struct Enroll {
     pub(crate) policy: Edit,
     pub(crate) generation: Option<u64>,
     pub(crate) intent: Intent,
-    /// The command as the operator typed it, for advice that adds an option.
-    pub(crate) command_line: String,
     pub(crate) prompt: Prompt,
 }
 
@@ -221,7 +219,6 @@ impl Enroll {
                 &[]
             },
             syntax: Syntax::Options,
-            how_to_name_kinds: &format!("\n\n    {} {}", self.command_line, tz3::EVERY_KIND),
             prompt: self.prompt,
         };
         let keys = policies

@@ -12,10 +12,9 @@ use std::time::Duration;
 use node::admin::KeyReports;
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
-use rules::policy::can_bake_safely;
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
-use status::{DelegateKey, Status, manual};
-use tezos::{OperationName, PublicKey, PublicKeyHash};
+use status::{DelegateKey, manual};
+use tezos::{Curve, Kind, OperationName, PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::authorized_keys;
@@ -26,7 +25,6 @@ use crate::local::machine::Machine;
 use crate::local::octez::Survey;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
 use crate::local::stopping::stop_instruction;
-use crate::operations::key::defaults::tz3::{self, DefaultKinds};
 use crate::operations::key::observation_period::{first_level, require_monitor};
 use crate::operations::key::parse::KeyRef;
 use crate::operations::next_steps;
@@ -108,7 +106,6 @@ impl<'a> PendingEnrollment<'a> {
         if !self.baker.keys.is_empty() {
             require_monitor(&self.machine.config()?, self.octez_node.chain()).await?;
         }
-        self.check_kinds().await?;
         if sources.signer.is_none() {
             self.warn_about_manager_key().await?;
         }
@@ -121,20 +118,6 @@ impl<'a> PendingEnrollment<'a> {
                 self.prompt,
             )
             .await
-    }
-
-    async fn check_kinds(&self) -> Result<()> {
-        let status = self.machine.admin_client()?.status().await?;
-        check_can_import(&self.baker, &self.registered, &status)?;
-
-        for key in self.baker.keys.iter().filter(|key| self.omits_blocks(key)) {
-            output::warning(&tz3::explain_missing_blocks(key.hash));
-        }
-        Ok(())
-    }
-
-    fn omits_blocks(&self, key: &DelegateKey) -> bool {
-        tz3::default_kinds(key.hash, key.role, &self.registered) == DefaultKinds::WithoutBlocks
     }
 
     /// Returns the baker's keys that are already enabled, which the new keys inherit from.
@@ -153,9 +136,9 @@ impl<'a> PendingEnrollment<'a> {
         let reports = self.machine.admin_client()?.keys().await?;
         if self.hashes().contains(&manager) && !reports.is_loaded(manager) {
             output::danger(&format!(
-                "{manager} is your manager key, which controls all your funds and can never be \
-                 replaced. If you import it, anyone who steals or breaks into a node can take \
-                 them. To keep it off the nodes, bake with new keys instead (see {}).",
+                "{manager} is your manager key, which controls all your funds, and a rotation \
+                 can't revoke it. If you import it, anyone who steals or breaks into a node can \
+                 take them. To keep it off the nodes, bake with new keys instead (see {}).",
                 manual::page("key-rotation")
             ));
         }
@@ -321,10 +304,13 @@ impl<'a> PendingEnrollment<'a> {
             .predecessors(reports)
             .find(|(_, predecessor)| predecessor.role == key.role);
         if let Some((hash, predecessor)) = predecessor {
-            // A tz3 key may lack blocks only because of its curve, and its successor must bake them.
-            if can_bake_safely(hash) {
-                policy.kinds = Some(predecessor.kinds.clone());
+            let mut kinds = predecessor.kinds.clone();
+            // Version 0.13.0 kept tz3 keys from baking, but their successors must not lose blocks too.
+            if hash.curve() == Curve::P256 {
+                kinds.insert(Kind::Block);
             }
+            policy.kinds = Some(kinds);
+
             // `deterministic` isn't inherited, because it is safe only for some keystores. A
             // threshold key has no use for `recorded`, because its signatures never vary.
             if predecessor.signatures == SignatureMode::Recorded && !reports.has_share(key.hash) {
@@ -338,9 +324,6 @@ impl<'a> PendingEnrollment<'a> {
             }
         }
 
-        if self.omits_blocks(key) {
-            policy.kinds = Some(tz3::VOTES.into());
-        }
         policy.authorized_keys = Some(self.authorized_keys.clone());
         keys_file::add_defaults(&mut policy, key.hash, reports);
         policy
@@ -392,44 +375,4 @@ impl<'a> PendingEnrollment<'a> {
             .collect();
         Ok(commands.into_iter().map(|(_, command)| command).collect())
     }
-}
-
-/// Refuses to import a tz3 key that would bake, because the guided commands can't name its kinds.
-/// `registered` has all of the baker's keys.
-pub(crate) fn check_can_import(
-    baker: &Baker,
-    registered: &[DelegateKey],
-    status: &Status,
-) -> Result<()> {
-    let would_bake = |key: &&DelegateKey| {
-        tz3::default_kinds(key.hash, key.role, registered) == DefaultKinds::MustBeNamed
-    };
-    let Some(DelegateKey { hash, role, .. }) = baker.keys.iter().find(would_bake) else {
-        return Ok(());
-    };
-
-    let role = if *role == KeyRole::Baker {
-        "baker"
-    } else {
-        "consensus"
-    };
-    let mut new_keys = tz3::advise_rotation(Some(baker.address));
-    let mut commands = vec![
-        "quorate key import".to_owned(),
-        format!(
-            "quorate key enroll {hash} --role {role} {} --operation failing_noop --authorized-key PUBLIC_KEY",
-            tz3::EVERY_KIND
-        ),
-        "quorate key send".to_owned(),
-    ];
-    if status.me.is_none() {
-        new_keys = format!(
-            "`quorate setup` offers them in a terminal. In a script, start with `quorate setup \
-             --no-key`. {new_keys}"
-        );
-        commands.insert(0, "quorate setup --no-key".to_owned());
-    }
-
-    let how_to_name_kinds = format!("\n\n    {}", commands.join("\n    "));
-    Err(tz3::refusal(*hash, &new_keys, &how_to_name_kinds))
 }

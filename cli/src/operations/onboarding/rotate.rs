@@ -10,7 +10,6 @@ use node::admin::KeyReports;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use raft_store::disk;
-use rules::policy::can_bake_safely;
 use rules::state::KeyRole;
 use serde_json::json;
 use status::phrasing::join_with_and;
@@ -335,9 +334,6 @@ fn objection_to_key(
         return Some("is already in use. To move it into Quorate, run `quorate key add`");
     }
 
-    if !can_bake_safely(key.hash) {
-        return Some("is a tz3 key, and baking with one puts you at risk of slashing");
-    }
     if key.role == KeyRole::Companion && key.hash.curve() != Curve::Bls12_381 {
         return Some("can't be a companion key, which must be tz4");
     }

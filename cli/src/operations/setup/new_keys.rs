@@ -15,7 +15,6 @@ use crate::Result;
 use crate::local::machine::Machine;
 use crate::operations::onboarding::add::Add;
 use crate::operations::onboarding::baker::Baker;
-use crate::operations::onboarding::enrollment::check_can_import;
 use crate::operations::onboarding::register;
 use crate::operations::onboarding::rotate::Rotate;
 use crate::operations::{next_steps, offline_copy, with_progress};
@@ -57,7 +56,7 @@ pub(super) async fn is_chosen(
     output::paragraph(ROUTES);
     let parse = async |answer: &str| match answer.to_lowercase().as_str() {
         "new" => Ok(true),
-        "import" => check_can_import(baker, &baker.keys, status).map(|()| false),
+        "import" => Ok(false),
         _ => Err(ExitError::failed("Type new or import.")),
     };
     prompt::ask("Which way?", Some("new".to_owned()), "--no-key", parse).await
