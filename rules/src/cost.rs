@@ -1,8 +1,9 @@
 //! What each permission can cost the baker if an attacker chooses the requests.
 //!
 //! Warnings, the advice in refusals and the table in `docs/operate/signing-policies.md` all follow
-//! from [`Permission::risk`]. Its comments name the functions of protocol 025 that each decision
-//! rests on. They are in `apply.ml` unless another file is given.
+//! from [`Permission::risk`]. Its comments name the functions that each decision rests on. They are
+//! in `apply.ml` unless another file is given. The costs are those of protocol 026, and none is
+//! higher under 027, which removes `drain_delegate`.
 
 use std::cmp::Reverse;
 
@@ -46,7 +47,7 @@ pub enum Permission {
     Consensus(Kind),
     /// A generic operation.
     Operation(OperationName),
-    /// A key's proof of possession of itself.
+    /// A key's plain proof of possession of itself.
     OwnProof,
     /// A proof of possession for another public key.
     ForeignProof,

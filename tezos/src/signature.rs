@@ -81,7 +81,7 @@ impl Signature {
     /// Converts an ECDSA signature to its low-s form, and returns other signatures unchanged.
     ///
     /// Both (r, s) and (r, n - s) are valid ECDSA signatures. Because a block's hash covers its
-    /// signature, releasing both would produce two different blocks, which is double baking.
+    /// signature, releasing both would give one block two hashes.
     pub fn normalized(self) -> Self {
         let low = match self.curve {
             Curve::Secp256k1 => k256::ecdsa::Signature::from_slice(&self.raw)

@@ -7,9 +7,9 @@
 //!
 //! # Layout
 //!
-//! In protocol 025, a block message is 198, 202, 230 or 234 bytes long, depending on whether it
-//! includes a locked round and a seed nonce hash. Where two offsets appear, the second applies with
-//! a locked round. Sizes such as 4+4 are a length prefix followed by the value.
+//! In protocols 025 to 027, a block message is 198, 202, 230 or 234 bytes long, depending on whether
+//! it includes a locked round and a seed nonce hash. Where two offsets appear, the second applies
+//! with a locked round. Sizes such as 4+4 are a length prefix followed by the value.
 //!
 //! | Offset | Size | Field | Validation |
 //! |---|---|---|---|
@@ -45,7 +45,7 @@ const FITNESS_VERSION: u8 = 2;
 const UNLOCKED_LEN: u32 = 33;
 const LOCKED_LEN: u32 = 37;
 
-/// Protocol 025 has at most 78 bytes of protocol data.
+/// Protocols 025 to 027 have at most 78 bytes of protocol data.
 const PROTOCOL_DATA_LEN_MAX: usize = 4096;
 
 /// Reads a block header, starting after the magic byte.

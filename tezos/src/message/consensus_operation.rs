@@ -14,8 +14,8 @@
 //! | 40 | Preattestation, BLS mode | tz4 | 38 | 42 | 78 |
 //! | 41 | Attestation, BLS mode | tz4 | 38 | 42 | 78 |
 //!
-//! tz4 keys use BLS mode when the protocol constant `aggregate_attestation` is enabled, as it is in
-//! protocols 023 to 025. A network that disabled it would send tags 20, 21 and 23 to tz4 keys, and
+//! tz4 keys always use BLS mode from protocol 027 on. Before that, a test network could turn it off
+//! with the constant `aggregate_attestation`. It would then send tags 20, 21 and 23 to tz4 keys, and
 //! Quorate would refuse them. A companion key signs exactly the same bytes as its consensus key.
 //!
 //! The DAL bitset must have its shortest encoding, because any other would turn the same

@@ -153,7 +153,7 @@ fn emmy_blocks_are_refused() {
         let decoded = SignableMessage::decode(Curve::Bls12_381, bytes(&entry, "message_hex"));
         assert_eq!(
             decoded.unwrap_err().to_string(),
-            "the fitness does not match protocols 023 (Seoul) to 025 (Ushuaia): its length at \
+            "the fitness does not match protocols 023 (Seoul) to 027 (Vienna): its length at \
              byte 83 is 17, not 33 or 37"
         );
     }
@@ -224,10 +224,12 @@ fn only_protocols_023_to_026_register_keys_with_the_plain_proof() {
         "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY",
         "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy",
     ] {
+        assert!(is_known_protocol(hash), "{hash}");
         assert!(!needs_registration_proof(hash), "{hash}");
     }
 
     let vienna = "PtViennaBpBo7SqMhW2PbXBeBDnKS4QyyaBb3pQNkAx86WL8Ezc";
     let unknown = "ProtoALphaALphaALphaALphaALphaALphaALphaALphaDdp3zK";
+    assert!(is_known_protocol(vienna));
     assert!(needs_registration_proof(vienna) && needs_registration_proof(unknown));
 }

@@ -1,5 +1,5 @@
 //! I7: at most one signature is released per consensus message (R14). A block's hash covers its
-//! signature, so two signatures of the same header make two different blocks.
+//! signature, so two signatures of the same header give one block two hashes.
 //!
 //! **Invariant:** only released signatures count, because a keystore with random nonces produces a
 //! new one on every attempt. Generic operations are exempt because their signatures aren't

@@ -34,7 +34,7 @@ const STALLS: u32 = 6;
 /// Low enough that a node releases its emergency reserve.
 const LOW_SPACE_BYTES: u64 = 48 << 20;
 
-/// The version that we expect bakers to request under protocol 027.
+/// The newest version that Octez defines, which a later baker may request for any key.
 const NEWER_SIGNATURE_VERSION: u8 = 4;
 
 pub(super) struct Injection<'a> {
