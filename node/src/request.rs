@@ -11,7 +11,7 @@ pub use client_address::ClientAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use rules::policy::{FencingRequest, PossessionRequest};
+use rules::policy::{FencingRequest, PossessionRequest, Requester};
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{Digest, Kind, PublicKeyHash, Signature};
@@ -71,6 +71,14 @@ impl SignerRequest {
             Self::Sign(sign) => sign.key,
             Self::Prove(prove) => prove.key,
             Self::Stop(stop) => stop.key,
+        }
+    }
+
+    /// Returns whether this came from the admin socket.
+    pub(crate) const fn is_from_operator(&self) -> bool {
+        match self {
+            Self::Prove(prove) => !matches!(prove.requester, Requester::Client { .. }),
+            Self::Sign(_) | Self::Stop(_) => false,
         }
     }
 

@@ -623,6 +623,10 @@ impl SignPath {
         if matches!(reply, Reply::Signed { .. } | Reply::Proven { .. }) {
             return statistics::record_signature(context, client, &self.metrics);
         }
+        // An operator reads the reply, whereas the status would blame an unknown client.
+        if context.request.is_from_operator() {
+            return;
+        }
         // These refusals are routine with redundant bakers, and shouldn't show up as problems.
         if reply.reason() == Some(Reason::OtherBaker) {
             return;

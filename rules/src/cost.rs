@@ -47,7 +47,7 @@ pub enum Permission {
     Consensus(Kind),
     /// A generic operation.
     Operation(OperationName),
-    /// A key's plain proof of possession of itself.
+    /// A key's proof of possession of itself.
     OwnProof,
     /// A proof of possession for another public key.
     ForeignProof,

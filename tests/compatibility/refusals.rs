@@ -33,7 +33,7 @@ async fn the_refusal_of_a_fee_or_a_proof_is_relayed_between_releases_r52() {
         let response = request(port, &key, &staking(&key, &[2 * TEZ]), None).await;
         assert_eq!(response.status, 403);
         assert!(response.message().contains("2 tez"), "{response:?}");
-        let response = request_proof(port, &key, other.public_key()).await;
+        let response = request_proof(port, &key, other.public_key(), None).await;
         assert_eq!(response.status, 403);
     }
 }

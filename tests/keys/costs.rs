@@ -57,7 +57,7 @@ async fn a_baking_key_proves_possession_only_of_itself_r52() {
     let key = world.key(Curve::Bls12_381);
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     let follower = world.port(world.followers().await[0]);
-    let prove = async |proved| request_proof(follower, &key, proved).await.status;
+    let prove = async |proved| request_proof(follower, &key, proved, None).await.status;
 
     assert_eq!(prove(&key).await, 200);
     assert_eq!(prove(other.public_key()).await, 403);
@@ -77,10 +77,9 @@ async fn the_documented_multisig_key_proves_possession_of_another_key() {
     let account = SecretKey::generate(Curve::Bls12_381).unwrap();
 
     let page = include_str!("../../docs/operate/signing-policies.md");
-    let steps =
-        ["## BLS multisig accounts", "sends none for a proof"].map(|text| block_after(page, text));
-    let commands = confirmed(&steps.concat())
-        .replace("edpk...", &world.key(Curve::Ed25519).to_string())
+    let client = SecretKey::generate(Curve::Ed25519).unwrap();
+    let commands = confirmed(block_after(page, "## BLS multisig accounts"))
+        .replace("edpk...", &client.public_key().to_string())
         .replace("KEY", &key.hash().to_string())
         .replace("mainnet", &CHAIN.to_string());
     for command in commands.trim().lines() {
@@ -91,8 +90,10 @@ async fn the_documented_multisig_key_proves_possession_of_another_key() {
         .wait_until_can_sign(1, std::slice::from_ref(&key))
         .await;
 
-    let response = request_proof(world.port(2), &key, account.public_key()).await;
-    assert_eq!(response.status, 200, "{response:?}");
+    for (client, status) in [(None, 401), (Some(&client), 200)] {
+        let response = request_proof(world.port(2), &key, account.public_key(), client).await;
+        assert_eq!(response.status, status, "{response:?}");
+    }
 
     let output = edit_policy(&world, &key, "--add-kind attestation").await;
     assert!(output.contains("must never bake"), "{output}");

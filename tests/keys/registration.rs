@@ -2,10 +2,11 @@
 
 use cli::dev::config::Plan;
 use serde_json::Value;
+use status::Code;
 use tezos::{Curve, PublicKey};
 
 use crate::support::registration::{DELEGATE, assert_proves_registration};
-use crate::support::world::{CURVES, World, plan};
+use crate::support::world::{CHAIN, CURVES, World, plan};
 
 async fn run(world: &World, id: u64, command: &str) -> (bool, String) {
     world
@@ -70,6 +71,25 @@ async fn a_proof_that_would_be_useless_is_refused_or_explained() {
 
     // The keys of this cluster can sign on any chain.
     assert_fails(&world, &for_baker, "`--chain`").await;
+
+    let edit = format!("key edit {tz1} --chain mainnet=1 --yes");
+    assert!(run(&world, 1, &edit).await.0);
+    assert_fails(
+        &world,
+        &format!("{for_baker} --chain {CHAIN}"),
+        "compare `--chain`",
+    )
+    .await;
+    let (_, output) = run(&world, 1, &for_baker).await;
+    assert!(
+        output.contains(&format!("{DELEGATE} can register {tz1} on Mainnet")),
+        "{output}"
+    );
+
+    // The operator has seen these refusals, so the status has nothing to add.
+    let status = world.cluster.status(1).await.unwrap();
+    let mut problems = status.problems().into_iter();
+    assert!(!problems.any(|problem| problem.code == Code::NotSigned));
 
     let disable = format!("key disable {tz1} --yes");
     assert!(run(&world, 1, &disable).await.0);

@@ -2,10 +2,10 @@
 
 import json
 import os
-from pathlib import Path
 
 import keys
 import proofs
+from node import CHAIN
 from wallet import Wallet, call, take
 
 ENTRYPOINTS = {"stake": 6, "unstake": 7, "finalize": 8}
@@ -95,9 +95,9 @@ def use_protocol(wallet: Wallet, words: list[str]) -> bool:
             proof = option[-1] if option else None
             # Octez simulates an operation first, so the manager key never signs one that the chain would reject.
             manage(name, 114 if role == "consensus" else 115, keys.binary(public) + proof_field(wallet, wallet.key(name), public, proof))
-            Path("/chain", f"pending-{role}").write_text(keys.hash_of(public))
+            (CHAIN / f"pending-{role}").write_text(keys.hash_of(public))
             cycle = wallet.rpc("/chains/main/blocks/head/helpers/current_level")["cycle"]
-            with Path("/chain/registrations").open("a") as file:
+            with (CHAIN / "registrations").open("a") as file:
                 file.write(f"{role} {keys.hash_of(public)} {cycle + 3}\n")
         case _:
             return False

@@ -9,6 +9,7 @@
 """
 
 import json
+import os
 import re
 import threading
 import time
@@ -19,7 +20,8 @@ from typing import Any
 
 from wallet import take
 
-CHAIN, MAINNET = Path("/chain"), "NetXdQprcVkpaWU"
+# A test that has no machine of its own chooses another directory.
+CHAIN, MAINNET = Path(os.environ.get("MOCK_CHAIN", "/chain")), "NetXdQprcVkpaWU"
 PROTOCOL_026 = "PtUSHuaiA2pg9vB3Lruk6qkuvu55J41qxECxUuNRXj3HDFmykQy"
 ALLOWED = [
     line.replace("/**", "(/.+)?").replace("/*", "/[^/]+") for line in (Path(__file__).parent / "access-list.txt").read_text().splitlines()

@@ -229,15 +229,17 @@ async fn a_proxy_that_breaks_the_bakers_headers_raises_an_alarm_r53() {
 }
 
 #[tokio::test]
-async fn a_high_fee_and_an_origination_count_as_attempts_to_spend_r53() {
+async fn a_high_fee_and_what_no_policy_allows_count_as_attempts_to_spend_r53() {
     let cluster = Guarded::start(Curve::Ed25519).await;
     let origination = [&[0x03; 33][..], &[109]].concat();
+    let for_stateful_account = [staking(&cluster.key, &[1]), vec![0xfe]].concat();
 
     for (allowed, message) in [
         ("stake", staking(&cluster.key, &[2 * TEZ])),
         ("none", origination),
+        ("stake", for_stateful_account),
     ] {
-        // The second edit also clears the first warning.
+        // Each edit also clears the previous warning.
         edit_policy(
             &cluster.world,
             &cluster.key,

@@ -1,6 +1,6 @@
 //! Builds generic operations and authenticated requests, and sends them without a client library.
 
-use tezos::authentication::authentication_message;
+use tezos::authentication::{authentication_message, possession_authentication_message};
 use tezos::{Curve, PublicKey, SecretKey};
 
 use super::raw::{self, Response};
@@ -88,8 +88,17 @@ pub(crate) async fn request(
     raw::exchange_until_decided(port, &raw::post(&path, &quoted(message))).await
 }
 
-/// Requests `key`'s proof of possession for `proved`, without authentication.
-pub(crate) async fn request_proof(port: u16, key: &PublicKey, proved: &PublicKey) -> Response {
-    let path = format!("/bls_prove_possession/{}?bls_pk={proved}", key.hash());
+/// Requests `key`'s proof of possession for `proved`, which `client` authenticates if there is one.
+pub(crate) async fn request_proof(
+    port: u16,
+    key: &PublicKey,
+    proved: &PublicKey,
+    client: Option<&SecretKey>,
+) -> Response {
+    let mut path = format!("/bls_prove_possession/{}?bls_pk={proved}", key.hash());
+    if let Some(client) = client {
+        let message = possession_authentication_message(&key.hash(), Some(proved));
+        path.push_str(&format!("&authentication={}", client.sign(&message)));
+    }
     raw::exchange_until_decided(port, &raw::get(&path)).await
 }

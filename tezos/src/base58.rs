@@ -20,10 +20,8 @@ const TEXT_LEN_MAX: usize = 160;
 pub(crate) fn decode(label: &'static str, text: &str) -> Result<Zeroizing<Vec<u8>>, ParseError> {
     let not_base58 = ParseError::malformed(label, "is too long or is not valid Base58");
     let text = trim(text);
-    if let Some(prefixes) = TextPrefixes::find_unsupported(text) {
-        return Err(ParseError::Unsupported {
-            key_type: prefixes.hash,
-        });
+    if let Some(key_type) = TextPrefixes::unsupported_type_of_text(text) {
+        return Err(ParseError::Unsupported { key_type });
     }
     if text.len() > TEXT_LEN_MAX {
         return Err(not_base58);

@@ -31,43 +31,60 @@ pub struct TextPrefixes {
 }
 
 impl TextPrefixes {
-    /// The types of keys that Octez has and Quorate doesn't: ML-DSA-44, SLH-DSA and BLS48-581. We
-    /// recognize them to refuse them by name, and to keep their secrets out of our output.
-    const UNSUPPORTED: [Self; 3] = [
-        Self {
-            hash: "tz5",
-            public_key: "mdpk",
-            secret_key: "mdsk",
-            encrypted_key: "mdesk",
-        },
-        Self {
-            hash: "tz6",
-            public_key: "SLpk",
-            secret_key: "SLsk",
-            encrypted_key: "SLesk",
-        },
-        Self {
-            hash: "tz7",
-            public_key: "B8pk",
-            secret_key: "B8sk",
-            encrypted_key: "B8esk",
-        },
+    /// The types of keys that Octez has and Quorate doesn't, each with its curve tag: ML-DSA-44,
+    /// SLH-DSA and BLS48-581. We recognize them to refuse them by name, and to keep their secrets
+    /// out of our output.
+    const UNSUPPORTED: [(u8, Self); 3] = [
+        (
+            4,
+            Self {
+                hash: "tz5",
+                public_key: "mdpk",
+                secret_key: "mdsk",
+                encrypted_key: "mdesk",
+            },
+        ),
+        (
+            5,
+            Self {
+                hash: "tz6",
+                public_key: "SLpk",
+                secret_key: "SLsk",
+                encrypted_key: "SLesk",
+            },
+        ),
+        (
+            7,
+            Self {
+                hash: "tz7",
+                public_key: "B8pk",
+                secret_key: "B8sk",
+                encrypted_key: "B8esk",
+            },
+        ),
     ];
 
     /// Returns the prefixes of every type of key, supported or not. Code that recognizes keys in
     /// text, such as the redaction of secrets, must use this so that it can't miss one.
     pub fn all() -> impl Iterator<Item = Self> {
         let supported = Curve::ALL.iter().map(|curve| curve.text_prefixes());
-        supported.chain(Self::UNSUPPORTED)
+        supported.chain(Self::UNSUPPORTED.map(|(_, prefixes)| prefixes))
     }
 
-    /// Returns the unsupported type of the key or address in `text`, if it has one.
-    pub(crate) fn find_unsupported(text: &str) -> Option<Self> {
-        Self::UNSUPPORTED.into_iter().find(|key| {
-            [key.hash, key.public_key, key.secret_key, key.encrypted_key]
-                .iter()
-                .any(|prefix| text.starts_with(prefix))
+    /// Names the type of the key or address in `text`, such as `tz7`, if it is an unsupported one.
+    pub(crate) fn unsupported_type_of_text(text: &str) -> Option<&'static str> {
+        Self::UNSUPPORTED.iter().find_map(|(_, key)| {
+            let prefixes = [key.hash, key.public_key, key.secret_key, key.encrypted_key];
+            let is_match = prefixes.iter().any(|prefix| text.starts_with(prefix));
+            is_match.then_some(key.hash)
         })
+    }
+
+    /// Like [`Self::unsupported_type_of_text`], but for the curve tag of a binary encoding.
+    pub(crate) fn unsupported_type_of_tag(tag: u8) -> Option<&'static str> {
+        Self::UNSUPPORTED
+            .iter()
+            .find_map(|(known, key)| (*known == tag).then_some(key.hash))
     }
 }
 

@@ -69,6 +69,10 @@ fn explain(refused: &Refused, requester: &Requester) -> String {
             "{key} is not a tz4 key, so it needs no proof up to protocol 026. For protocol 027 or \
              later, add `--baker ADDRESS`"
         ),
+        (Refusal::ChainNotAllowed { chain }, _) => format!(
+            "{key} cannot sign on {chain}, so registering it there would stop your baker; compare \
+             `--chain` with the key's chains in `quorate key list`"
+        ),
         (Refusal::SharedKey, Requester::Registration { chain, delegate }) => format!(
             "{key} is a threshold key, so only its full key can create this proof. On your offline \
              computer, run `quorate key split --key whole.key --nodes 1,2,3 --out NEW_DIR --role \

@@ -2,7 +2,7 @@
 
 use rules::state::KeyRole;
 use serde::Deserialize;
-use status::DelegateKey;
+use status::{DelegateKey, manual};
 use tezos::{Curve, ParseError, PublicKeyHash};
 
 use super::{OctezError, OctezNode};
@@ -73,7 +73,10 @@ fn unusable_key(baker: PublicKeyHash, error: &ParseError) -> OctezError {
     let error = if let ParseError::Unsupported { key_type } = error {
         OctezError::new(
             &format!("{baker} has registered a {key_type} key, which Quorate does not support"),
-            "keep that key in another signer, or replace it by registering a tz1 to tz4 key",
+            format!(
+                "keep that key in another signer, or replace it as described under {}",
+                manual::section("protocols", "Unsupported keys and accounts")
+            ),
         )
     } else {
         OctezError::new(

@@ -183,8 +183,11 @@ fn forbidden_cost(request: &SignerRequest, reason: Reason) -> Option<Cost> {
                 .map(|name| Permission::Operation(name).risk().cost)
                 .max()
         }
-        // No policy can allow these, so assume the worst. An origination can take the balance.
-        Err(DecodeError::OperationRefused { .. }) => Some(Cost::FundsAndStake),
+        // No policy can allow these, so assume the worst. An origination can take the balance, and
+        // a stateful account's signature the whole account.
+        Err(DecodeError::OperationRefused { .. } | DecodeError::StatefulAccount) => {
+            Some(Cost::FundsAndStake)
+        }
         Ok(_) | Err(_) => None,
     }
 }

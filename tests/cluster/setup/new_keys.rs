@@ -1,6 +1,8 @@
 //! Tests `quorate setup` with new keys, while the previous signer keeps attesting.
 //! `make test-install` follows this route across a cycle boundary.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 use test_kit::octez_node::{PROTOCOL_026, PROTOCOL_027};
 use tezos::sanitize::shell_quote;
@@ -9,7 +11,6 @@ use tezos::{ChainId, PublicKey};
 use super::site::Site;
 use super::terminal::Terminal;
 use super::{AUTHORIZED_KEY, BAKER, GREETING, INVITE, join_both};
-use crate::support::registration::is_registration_proof;
 use crate::support::world::quorate;
 
 const REMAINING_STEPS: &str = "
@@ -93,57 +94,86 @@ fn setup_creates_new_keys_and_repeats_the_remaining_steps() {
     );
 }
 
-/// Runs `setup` again, and returns the key and the proof of each registration that it prints.
-fn printed_registrations(site: &Site) -> Vec<(PublicKey, String)> {
+/// Runs `setup` again, and returns the registration commands that it prints.
+fn registration_commands(site: &Site) -> Vec<String> {
     site.run(2, "setup >commands").exits_with(0, "...");
-
     let commands = site
-        .sh(2, "grep -o 'text:unencrypted:.*' commands")
+        .sh(2, "grep -o 'octez-client set .*' commands")
         .unwrap();
-    let registrations = commands.lines().map(|line| {
-        let words = Vec::from_iter(line.split([':', ' ']));
-        (words[2].parse().unwrap(), words[4].to_owned())
-    });
-    registrations.collect()
+    commands.lines().map(str::to_owned).collect()
+}
+
+/// Runs a command with the mock `octez-client`, on a machine that has the manager key.
+fn run_client(site: &Site, command: &str) -> Result<String, String> {
+    test_kit::need("openssl");
+    let mock = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez/main.py");
+    let client = format!(
+        "{} ./octez-client --base-dir . --endpoint http://10.0.0.10:8732",
+        shell_quote(test_kit::need("python3"))
+    );
+
+    site.stub_rpc(
+        "version",
+        &json!({ "network_version": { "chain_name": "TEZOS_MAINNET" } }),
+    );
+    site.sh(
+        7,
+        &format!(
+            "ln -sf {} octez-client && {client} import secret key baker unencrypted:$SECRET && \
+             MOCK_CHAIN=. {}",
+            shell_quote(mock),
+            command.replace("octez-client", &client)
+        ),
+    )
+}
+
+/// Installs a cluster under `protocol`, registers its keys, and has them sign under each protocol.
+fn install_and_register(protocol: &'static str, other_protocol: &'static str) {
+    let site = site_in_cycle(556);
+    site.set_protocol(Some(protocol));
+    let setup = setup_until_invitation(&site);
+    join_both(&site, &setup.join_command());
+    setup.play("... (yes/no): «yes»").exits_with(0, "...");
+
+    let commands = registration_commands(&site);
+    assert_eq!(commands.len(), 2);
+    for command in &commands {
+        site.set_protocol(Some(other_protocol));
+        let error = run_client(&site, command).unwrap_err();
+        assert!(error.contains("incorrect proof"), "{error}");
+
+        site.set_protocol(Some(protocol));
+        run_client(&site, command).unwrap();
+    }
+
+    site.advance_chain(31);
+    for (protocol, level) in [(protocol, 8_012_372), (PROTOCOL_027, 8_012_373)] {
+        site.set_protocol(Some(protocol));
+        for command in &commands {
+            let mut words = command.split([' ', ':']);
+            let key: PublicKey = words.find_map(|word| word.parse().ok()).unwrap();
+            assert!(site.signs_with(&key, 3, level), "{protocol}: {key}");
+        }
+    }
 }
 
 #[test]
-#[ignore = "in test-rest"]
-fn setup_prints_the_proofs_for_the_chains_protocol_and_its_keys_then_sign() {
-    let site = Site::new();
-    site.set_protocol(Some(PROTOCOL_027));
-    let setup = setup_until_invitation(&site);
-    join_both(&site, &setup.join_command());
-    setup
-        .play("... (yes/no): «yes»")
-        .exits_with(0, "... --consensus-key-pop * Keep your current signer ...");
+#[ignore = "needs python3 and openssl"]
+fn a_new_installation_registers_its_keys_under_026_and_signs_into_027() {
+    install_and_register(PROTOCOL_026, PROTOCOL_027);
+}
 
-    let baker = site.expand("$BAKER");
-    let patched_vienna = "PtViennaPatchedBeforeItsActivationAndUnknownToUs111";
-    for protocol in [PROTOCOL_026, PROTOCOL_027, patched_vienna] {
-        site.set_protocol(Some(protocol));
-        let registrations = printed_registrations(&site);
-        assert_eq!(registrations.len(), 2);
+#[test]
+#[ignore = "needs python3 and openssl"]
+fn a_new_installation_registers_its_keys_under_027() {
+    install_and_register(PROTOCOL_027, PROTOCOL_026);
+}
 
-        for (key, proof) in registrations {
-            let is_valid = if protocol == PROTOCOL_026 {
-                key.verify_possession(key.as_raw(), &proof.parse().unwrap())
-                    .is_ok()
-            } else {
-                is_registration_proof(&proof, &key, ChainId::MAINNET, &baker)
-            };
-            assert!(is_valid, "{protocol}: {key}");
-        }
-    }
-
-    let keys = printed_registrations(&site);
-    site.advance_chain(31);
-    for (protocol, level) in [(PROTOCOL_026, 8_012_372), (PROTOCOL_027, 8_012_373)] {
-        site.set_protocol(Some(protocol));
-        for (key, _) in &keys {
-            assert!(site.signs_with(key, 3, level), "{protocol}: {key}");
-        }
-    }
+#[test]
+#[ignore = "needs python3 and openssl"]
+fn a_patched_vienna_gets_the_same_registration_as_vienna() {
+    let patched = "PtViennaPatchedBeforeItsActivationAndUnknownToUs111";
+    install_and_register(patched, PROTOCOL_026);
 }
 
 #[test]

@@ -74,9 +74,13 @@ pub enum DecodeError {
          account's keys; sign this operation with another wallet"
     )]
     StatefulAccount,
-    /// The operation contains a tz7 key or address.
-    #[error("the {field} at byte {offset} is a tz7 key, which Quorate does not support")]
-    Tz7Key { field: &'static str, offset: usize },
+    /// The operation contains a key or address of an unsupported type, such as `tz7`.
+    #[error("the {field} at byte {offset} is a {key_type} key, which Quorate does not support")]
+    UnsupportedKey {
+        field: &'static str,
+        offset: usize,
+        key_type: &'static str,
+    },
     /// A batch contains an operation that can't be batched.
     #[error("{name} cannot be batched, but the message contains {count} operations")]
     NotAlone { name: OperationName, count: usize },
@@ -100,7 +104,7 @@ impl DecodeError {
             Self::Empty
                 | Self::OperationRefused { .. }
                 | Self::StatefulAccount
-                | Self::Tz7Key { .. }
+                | Self::UnsupportedKey { .. }
                 | Self::NotAlone { .. }
         )
     }

@@ -5,12 +5,10 @@
 //! based on a length prefix.
 
 use super::DecodeError;
-use crate::{Curve, PublicKey, PublicKeyHash};
+use crate::{Curve, PublicKey, PublicKeyHash, TextPrefixes};
 
 /// Takes the place of the curve tag in a tza address, which belongs to a stateful account.
 pub(super) const TZA_TAG: u8 = 255;
-
-const TZ7_TAG: u8 = 7;
 
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
@@ -163,9 +161,15 @@ impl<'a> Reader<'a> {
 }
 
 fn unsupported_curve(field: &'static str, offset: usize, tag: u8) -> DecodeError {
-    match tag {
-        TZ7_TAG => DecodeError::Tz7Key { field, offset },
-        TZA_TAG => DecodeError::StatefulAccount,
-        _ => DecodeError::unknown(field, offset, tag, "a curve tag from 0 (tz1) to 3 (tz4)"),
+    if tag == TZA_TAG {
+        return DecodeError::StatefulAccount;
+    }
+    match TextPrefixes::unsupported_type_of_tag(tag) {
+        Some(key_type) => DecodeError::UnsupportedKey {
+            field,
+            offset,
+            key_type,
+        },
+        None => DecodeError::unknown(field, offset, tag, "a curve tag from 0 (tz1) to 3 (tz4)"),
     }
 }

@@ -144,8 +144,8 @@ fn operation_fields_must_be_canonical() {
         "the delegate at byte 59 starts with 0x01, not with 0x00 (absent) or 0xFF"
     );
     assert_eq!(
-        delegation_error(&[&FEE_AND_LIMITS[..], &[0xff, 4], &[0; 20]].concat()),
-        "the delegate at byte 60 is 4; expected a curve tag from 0 (tz1) to 3 (tz4)"
+        delegation_error(&[&FEE_AND_LIMITS[..], &[0xff, 6], &[0; 20]].concat()),
+        "the delegate at byte 60 is 6; expected a curve tag from 0 (tz1) to 3 (tz4)"
     );
     assert_eq!(
         delegation_error(&FEE_AND_LIMITS),
@@ -258,13 +258,15 @@ fn any_call_to_a_tza_address_counts_as_a_transaction() {
 fn unsupported_accounts_and_keys_are_named_without_suggesting_an_upgrade() {
     let from_tza = [&[110, 255][..], &[1; 20], &FEE_AND_LIMITS, &[0]].concat();
     let register_tz7 = [&[114][..], &SOURCE, &FEE_AND_LIMITS, &[7], &[1; 73], &[0]].concat();
-    let pay_tz7 = transaction(&[&[0, 7][..], &[1; 20]].concat(), &[0]);
+    let pay = |tag| transaction(&[&[0, tag][..], &[1; 20]].concat(), &[0]);
 
     for (content, name) in [
         (from_tza, "stateful account"),
         (vec![116], "stateful account"),
         (register_tz7, "tz7"),
-        (pay_tz7, "tz7"),
+        (pay(4), "tz5"),
+        (pay(5), "tz6"),
+        (pay(7), "tz7"),
     ] {
         let error = operation(&[&content]).unwrap_err();
         assert!(error.to_string().contains(name), "{error}");

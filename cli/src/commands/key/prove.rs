@@ -5,10 +5,13 @@ use std::path::Path;
 use tezos::{ChainId, PublicKeyHash};
 
 use crate::Result;
-use crate::local::with_node;
+use crate::local::{AdminClient, with_node};
 use crate::operations::key::parse::key_hash;
-use crate::operations::key::registration::only_chain;
-use crate::ui::{Progress, output};
+use crate::operations::key::registration::{chain_name, only_chain};
+use crate::operations::with_progress;
+use crate::ui::output;
+
+const WAITING: &str = "Waiting for the proof of possession";
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct ProveArgs {
@@ -25,31 +28,40 @@ pub(in crate::commands) struct ProveArgs {
 
 impl ProveArgs {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let Self { key, baker, chain } = self;
-        let proof = with_node(config_file, async |node| {
-            let _progress = Progress::start("Waiting for the proof of possession");
-            let Some(baker) = baker else {
-                return node.prove_possession(key).await;
-            };
+        with_node(config_file, async |node| match self.baker {
+            Some(baker) => self.print_registration_proof(&node, baker).await,
+            None => self.print_plain_proof(&node).await,
+        })
+    }
 
-            let chain = match chain {
-                Some(chain) => chain,
-                None => only_chain(key, &node.keys().await?)?,
-            };
-            node.prove_registration(key, chain, baker).await
-        })?;
+    async fn print_registration_proof(
+        &self,
+        node: &AdminClient,
+        baker: PublicKeyHash,
+    ) -> Result<()> {
+        let key = self.key;
+        let chain = match self.chain {
+            Some(chain) => chain,
+            None => only_chain(key, &node.keys().await?)?,
+        };
+
+        let proof = with_progress(WAITING, node.prove_registration(key, chain, baker)).await?;
         output::line(&proof.to_string());
+        output::paragraph(&format!(
+            "With this proof, the baker {baker} can register {key} on {}, under protocol 027 or \
+             later. Under protocol 026, omit `--baker`.",
+            chain_name(chain)
+        ));
+        Ok(())
+    }
 
-        if baker.is_some() {
-            output::paragraph(
-                "This proof is for protocol 027 or later. Under protocol 026, omit `--baker`.",
-            );
-        } else {
-            output::warning(
-                "this proof can register the key only up to protocol 026. For protocol 027 or \
-                 later, add `--baker ADDRESS`.",
-            );
-        }
+    async fn print_plain_proof(&self, node: &AdminClient) -> Result<()> {
+        let proof = with_progress(WAITING, node.prove_possession(self.key)).await?;
+        output::line(&proof.to_string());
+        output::warning(
+            "this proof can register the key only up to protocol 026. For protocol 027 or later, \
+             add `--baker ADDRESS`.",
+        );
         Ok(())
     }
 }

@@ -110,6 +110,14 @@ impl SplitArgs {
         } else {
             print_keys(&report);
             print_passwords(&report);
+            if split.key_file.is_some() && split.baker.is_some() {
+                output::paragraph(&format!(
+                    "\nIf your nodes already have shares of this key, you need only the \
+                     `octez-client` commands below. In that case, delete {}, and skip the other \
+                     steps.",
+                    split.out.display()
+                ));
+            }
             print_import_instructions(&split, &report);
             print_next_commands(commands.as_deref(), commands_file.as_deref());
             if split.key_file.is_none() && split.role.is_none() && !split.companion {
@@ -128,7 +136,7 @@ impl SplitArgs {
 
         if commands.is_some() && split.baker.is_none() {
             output::warning(&format!(
-                "without `--baker`, these keys can be registered only up to protocol 026. For \
+                "without `--baker`, these proofs and commands work only up to protocol 026. For \
                  protocol 027 or later, see {}",
                 manual::section("threshold-signing", "Print the registration commands again")
             ));
@@ -155,6 +163,9 @@ fn print_keys(report: &SplitReport) {
         output::line(&format!("{}  {}", key.public_key_hash, key.public_key));
         output::line(&key.signers.to_string());
         output::line(&format!("proof of possession: {}", key.proof_of_possession));
+        if let Some(proof) = &key.registration_proof {
+            output::line(&format!("proof for protocol 027 or later: {proof}"));
+        }
     }
 }
 

@@ -54,6 +54,14 @@ pub(crate) fn client_arguments(
     }
 }
 
+/// Names the chain that a proof is for, so that an operator can notice a wrong one.
+pub(crate) fn chain_name(chain: ChainId) -> String {
+    match chain {
+        ChainId::MAINNET => "Mainnet".to_owned(),
+        _ => format!("the test network {chain}"),
+    }
+}
+
 /// Returns the chain on which `key` can sign, unless the operator has to choose one.
 pub(crate) fn only_chain(key: PublicKeyHash, reports: &KeyReports) -> Result<ChainId> {
     let policy = reports.chosen_policy(key).ok_or_else(|| {

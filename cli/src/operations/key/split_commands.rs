@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use raft_store::disk;
-use tezos::{ChainId, Signature};
+use tezos::Signature;
 
-use super::registration::client_arguments;
+use super::registration::{chain_name, client_arguments};
 use super::split::{Split, SplitKey, SplitReport};
 
 /// Returns the commands, or `None` for an existing key without `--role` or `--baker`, which is
@@ -65,10 +65,7 @@ fn registrations(split: &Split, keys: &[(&str, &SplitKey)]) -> String {
         return up_to_026;
     }
 
-    let chain = match split.chain {
-        ChainId::MAINNET => "Mainnet".to_owned(),
-        chain => chain.to_string(),
-    };
+    let chain = chain_name(split.chain);
     format!(
         "{up_to_026}\n# Or instead, under protocol 027 (Vienna) or later, on {chain}:\n{}",
         commands(|key| key.registration_proof.as_ref())
@@ -85,6 +82,11 @@ pub(crate) fn save(split: &Split, report: &SplitReport, commands: &str) -> Optio
     }
 
     let full_key = split.full_key_file.as_ref().or(split.key_file.as_ref())?;
+    // A key that came through a pipe or a descriptor has no place next to it.
+    if !full_key.symlink_metadata().ok()?.is_file() {
+        return None;
+    }
+
     let file = (1..=u16::MAX)
         .map(|number| match number {
             1 => full_key.with_added_extension("txt"),
