@@ -80,16 +80,17 @@ async fn a_proof_that_would_be_useless_is_refused_or_explained() {
         "compare `--chain`",
     )
     .await;
+
+    // The operator has seen that refusal, so the status has nothing to add.
+    let status = world.cluster.status(1).await.unwrap();
+    let mut problems = status.problems().into_iter();
+    assert!(!problems.any(|problem| problem.code == Code::NotSigned));
+
     let (_, output) = run(&world, 1, &for_baker).await;
     assert!(
         output.contains(&format!("{DELEGATE} can register {tz1} on Mainnet")),
         "{output}"
     );
-
-    // The operator has seen these refusals, so the status has nothing to add.
-    let status = world.cluster.status(1).await.unwrap();
-    let mut problems = status.problems().into_iter();
-    assert!(!problems.any(|problem| problem.code == Code::NotSigned));
 
     let disable = format!("key disable {tz1} --yes");
     assert!(run(&world, 1, &disable).await.0);

@@ -88,7 +88,9 @@ def use_protocol(wallet: Wallet, words: list[str]) -> bool:
             manage(name, 108, b"\1\0" + keys.binary(wallet.key(other)) + b"\0")
         case ["register", "key", name, "as", "delegate"]:
             manage(name, 110, b"\xff" + keys.binary(wallet.key(name)))
-        case ["set", ("consensus" | "companion") as role, "key", "for", name, "to", new, *option] if option[:-1] == [f"--{role}-key-pop"] or not option:
+        case ["set", ("consensus" | "companion") as role, "key", "for", name, "to", new, *option]:
+            if option and option[:-1] != [f"--{role}-key-pop"]:
+                raise OSError(f"Unexpected command line option {option[0]}.")
             public = new.removeprefix("text:unencrypted:") if new.startswith("text:") else wallet.publics[new]["key"]
             if role == "companion" and not public.startswith("BLpk"):
                 raise OSError("update_companion_key_not_tz4")

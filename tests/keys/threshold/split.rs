@@ -325,7 +325,8 @@ fn a_full_key_can_be_read_from_a_pipe() {
     workdir.run(&format!("{SPLIT} --nodes 1,2,3")).unwrap();
 
     let line = format!(
-        "cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0",
+        "cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0 \
+         --baker {DELEGATE}",
         tezos::sanitize::shell_quote(quorate())
     );
     let output = Command::new("sh")
@@ -336,6 +337,11 @@ fn a_full_key_can_be_read_from_a_pipe() {
 
     assert!(
         output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"),
+        "{output:?}"
+    );
+    assert!(
+        test_kit::contains(&output.stderr, b"set consensus key")
+            && !test_kit::contains(&output.stderr, b".txt"),
         "{output:?}"
     );
 }
@@ -351,7 +357,9 @@ fn splitting_again_for_a_baker_saves_the_commands_for_both_protocols() {
     workdir.write("password", password.as_bytes());
     let first_commands = workdir.read("whole.key.txt");
 
-    let again = format!("{SPLIT} --nodes 1,2,3 --key whole.key --baker {DELEGATE}");
+    // The commands belong next to the full key itself, even if it is reached through a link.
+    std::os::unix::fs::symlink("whole.key", workdir.0.path().join("link")).unwrap();
+    let again = format!("{SPLIT} --nodes 1,2,3 --key link --baker {DELEGATE}");
     for (options, file, chain, label) in [
         ("--out a", "whole.key.2.txt", ChainId::MAINNET, "Mainnet"),
         // The pair's roles don't depend on which of its keys the operator has in mind.

@@ -82,10 +82,8 @@ pub(crate) fn save(split: &Split, report: &SplitReport, commands: &str) -> Optio
     }
 
     let full_key = split.full_key_file.as_ref().or(split.key_file.as_ref())?;
-    // A key that came through a pipe or a descriptor has no place next to it.
-    if !full_key.symlink_metadata().ok()?.is_file() {
-        return None;
-    }
+    // A key that came through a pipe has no place next to it.
+    let full_key = full_key.canonicalize().ok().filter(|path| path.is_file())?;
 
     let file = (1..=u16::MAX)
         .map(|number| match number {
