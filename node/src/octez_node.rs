@@ -162,7 +162,7 @@ impl OctezNode {
     }
 
     /// Returns the head's level if the node is on the expected chain, even if it's still catching up.
-    pub(crate) async fn unconfirmed_head(&self) -> Result<Level, OctezError> {
+    pub async fn unconfirmed_head(&self) -> Result<Level, OctezError> {
         Ok(self.header_on_chain().await?.level)
     }
 
@@ -279,8 +279,8 @@ impl OctezNode {
         candidates
     }
 
-    /// Explains how to make octez-node reachable at an address that the operator just typed.
-    async fn explain_unreachable(&self) -> String {
+    /// Explains how to make octez-node reachable at this address.
+    pub async fn explain_unreachable(&self) -> String {
         let address = Address::parse_user_input(&self.name(), 80).unwrap_or_default();
         let lookup = async { Resolver::shared(&address)?.resolve().await };
         let resolved = lookup.await.unwrap_or_default().into_iter().next();
@@ -315,6 +315,16 @@ impl OctezNode {
             ChainId::MAINNET => self.node.to_string(),
             chain => format!("{chain}={}", self.node),
         }
+    }
+
+    /// If this is a loopback address on `host`, returns the one that other machines would use.
+    pub fn seen_from_outside(&self, host: &str) -> Option<Self> {
+        let mut url = reqwest::Url::parse(&self.node.to_string()).ok()?;
+        if !matches!(url.host_str()?, "127.0.0.1" | "localhost" | "[::1]") {
+            return None;
+        }
+        url.set_host(Some(host)).ok()?;
+        format!("{}={url}", self.chain).parse().ok()
     }
 
     /// Returns whether the URL has more than a host and a port, such as a password.

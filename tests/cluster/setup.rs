@@ -16,6 +16,7 @@ mod input;
 mod maintenance;
 mod new_keys;
 mod no_quorum;
+mod octez_node;
 mod preflight;
 mod rotation;
 mod second_cluster;

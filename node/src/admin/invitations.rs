@@ -235,9 +235,6 @@ impl Admin {
             address: node.address.clone(),
             fingerprint: node.fingerprint,
         });
-        // An octez-node URL that may contain a password isn't passed on.
-        let octez_node = self.config.octez_node.as_ref();
-        let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
         let device_keys = status
             .nodes
             .iter()
@@ -256,8 +253,7 @@ impl Admin {
             missing: invitation.remaining_slots(),
             is_confirmed: invitation.confirmed.is_some(),
             guests: invitation.guests,
-            octez_node: octez_node.filter(|_| !is_secret).cloned(),
-            has_secret_octez_node: is_secret,
+            octez_node: self.config.octez_node.clone(),
             inherited: self.config.equal_settings(),
             has_outage: status.has_outage(),
             settings: self.config.fingerprints().into_all(),

@@ -173,11 +173,8 @@ pub struct JoinResponse {
     /// Whether the joining node takes the place of a voting-only node.
     #[serde(default)]
     pub replaces_voting_only: bool,
-    /// The `octez_node` setting to adopt.
+    /// The `octez_node` setting to adopt, which may contain a secret.
     pub octez_node: Option<OctezNode>,
-    /// Whether `octez_node` was withheld because it may contain a secret.
-    #[serde(default)]
-    pub has_secret_octez_node: bool,
     /// The other settings to adopt.
     pub inherited: EqualSettings,
     /// Whether a test ping would resolve an alert.

@@ -143,23 +143,6 @@ fn address_change_updates_settings_regardless_of_quoting() {
 }
 
 #[test]
-fn join_names_an_octez_node_that_was_not_sent() {
-    let site = Site::new();
-    let join_command = site
-        .script(
-            1,
-            &UNATTENDED_SETUP.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732"),
-        )
-        .unwrap();
-
-    let join = site.run(2, join_command.trim().strip_prefix("quorate ").unwrap());
-    join.exits_with(
-        0,
-        "... may contain a secret, so it was not copied. ... quorate setup --octez-node URL ...",
-    );
-}
-
-#[test]
 fn text_from_octez_node_or_a_file_is_sanitized_in_every_output() {
     let site = single_node_site();
     site.stub_rpc(

@@ -115,9 +115,8 @@ impl Join {
         }
 
         self.check_signer_choice(machine, &response)?;
-        if !machine.config_file.exists() {
-            inherit::write_config(machine, &response, &inviter.address, ip).await?;
-        }
+        self.prepare_config(machine, &response, &inviter.address, ip)
+            .await?;
         self.create_node(machine, &response).await?;
         self.connect_keystores(machine, &response).await?;
 
@@ -191,6 +190,32 @@ impl Join {
             )));
         }
         Ok(())
+    }
+
+    /// Writes `node.toml` or checks an existing one. Only a voting-only node can do without the
+    /// inviter's `octez_node`.
+    async fn prepare_config(
+        &self,
+        machine: &Machine,
+        response: &JoinResponse,
+        inviter: &Address,
+        ip: IpAddr,
+    ) -> Result<()> {
+        let is_voting_only = matches!(self.signer(response), Some(SignerChoice::VotingOnly));
+        if machine.config_file.exists() {
+            let gets_device =
+                self.signer.is_some() || self.must_ask_about_device(machine, response);
+            if is_voting_only || (machine.config()?.keystores.is_empty() && !gets_device) {
+                return Ok(());
+            }
+            return inherit::check_octez_node(machine, response);
+        }
+
+        let octez_node = match inherit::octez_node(response, inviter).await {
+            Err(_) if is_voting_only => None,
+            found => found?,
+        };
+        inherit::write_config(machine, response, octez_node.as_ref(), ip)
     }
 
     async fn create_node(&self, machine: &Machine, response: &JoinResponse) -> Result<()> {

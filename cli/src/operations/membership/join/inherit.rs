@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use node::config::Config;
+use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use node::ops::heartbeat_url;
 use node::peers::invitation::JoinResponse;
@@ -14,19 +15,21 @@ use crate::local::machine::Machine;
 use crate::operations::config::settings::InitialConfig;
 use crate::ui::{Progress, output};
 
-const LOOPBACK_HOSTS: [&str; 3] = ["//127.0.0.1", "//localhost", "//[::1]"];
+const WHY_OCTEZ_NODE: &str =
+    "A node with keys needs one, or it could sign a block beside another signer after an outage.";
+const TRY_AGAIN: &str = "Then run the same join command again. Its code is still valid. If this \
+                         machine should only vote, add `--signer none` instead.";
 
-pub(super) async fn write_config(
+pub(super) fn write_config(
     machine: &Machine,
     response: &JoinResponse,
-    inviter: &Address,
+    octez_node: Option<&OctezNode>,
     address: IpAddr,
 ) -> Result<()> {
-    let octez_node = octez_node(response, inviter).await;
     let config = InitialConfig {
         name: &response.name,
         address,
-        octez_node: octez_node.as_ref(),
+        octez_node,
         cluster: &response.inherited,
     };
     config.write(machine)?;
@@ -87,35 +90,54 @@ pub(super) async fn warn_about_settings(config: &Config, response: &JoinResponse
     }
 }
 
-/// Returns the inviter's octez-node, with an address that makes sense on this machine.
-async fn octez_node(response: &JoinResponse, inviter: &Address) -> Option<OctezNode> {
-    if response.has_secret_octez_node {
-        output::paragraph(&format!(
-            "The octez-node URL on {} may contain a secret, so it was not copied.",
-            response.host
-        ));
+/// Fails if a `node.toml` that was prepared for a node with keys would leave it without the look-back.
+pub(super) fn check_octez_node(machine: &Machine, response: &JoinResponse) -> Result<()> {
+    let Some(theirs) = &response.octez_node else {
+        return Ok(());
+    };
+    let config = machine.config()?;
+    let chain = theirs.chain();
+    if config.octez_node.is_some_and(|ours| ours.chain() == chain) {
+        return Ok(());
     }
 
-    let setting = response.octez_node.as_ref()?.to_config_value();
-    let Some(loopback) = LOOPBACK_HOSTS.iter().find(|host| setting.contains(**host)) else {
-        return setting.parse().ok();
+    let host = &response.host;
+    Err(ExitError::failed(format!(
+        "{} has no `octez_node` for chain {chain}, unlike {host}. {WHY_OCTEZ_NODE}\n\
+         Copy the setting from {host}, with an address that this machine can reach. {TRY_AGAIN}",
+        machine.config_file.display()
+    )))
+}
+
+/// Returns the inviter's octez-node, with an address that makes sense on this machine.
+pub(super) async fn octez_node(
+    response: &JoinResponse,
+    inviter: &Address,
+) -> Result<Option<OctezNode>> {
+    let Some(setting) = &response.octez_node else {
+        return Ok(None);
+    };
+    let Some(on_inviter) = setting.seen_from_outside(inviter.host()) else {
+        return Ok(Some(setting.clone()));
     };
 
     // The inviter runs its own octez-node. Prefer one on this machine, and then try the inviter's.
+    // Either may still be syncing.
     let _progress = Progress::start("Looking for octez-node");
-    let on_inviter = setting.replace(loopback, &format!("//{}", inviter.host()));
-    for candidate in [setting, on_inviter] {
-        if let Ok(octez_node) = candidate.parse::<OctezNode>()
-            && octez_node.head().await.is_ok()
-        {
-            return Some(octez_node);
-        }
+    if setting.unconfirmed_head().await.is_ok() {
+        return Ok(Some(setting.clone()));
     }
+    let Err(error) = on_inviter.unconfirmed_head().await else {
+        return Ok(Some(on_inviter));
+    };
 
-    output::paragraph(&format!(
-        "The octez-node on {} is unreachable from this machine. This node can still sign, but \
-         cannot monitor the chain.",
+    let advice = match error.status {
+        Some(_) => error.to_string(),
+        None => on_inviter.explain_unreachable().await,
+    };
+    Err(ExitError::failed(format!(
+        "{} uses an octez-node on its loopback address, which this machine cannot use. \
+         {WHY_OCTEZ_NODE}\n{advice}\n{TRY_AGAIN}",
         response.host
-    ));
-    None
+    )))
 }
