@@ -340,5 +340,14 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::LaterLevelIgnored
         | Mutant::SnapshotWithoutBakers
         | Mutant::OwnConflictExcused => Theme::Bakers,
+        Mutant::BlockDoesNotWait
+        | Mutant::NewKeyNotLookedUp
+        | Mutant::OnlyLastGapKept
+        | Mutant::SnapshotWithoutGaps
+        | Mutant::UnsignedGrantEndsGap
+        | Mutant::CleanGapNotShared
+        | Mutant::MissingBlockIsClean
+        | Mutant::PauseWithoutBlocks
+        | Mutant::BlindLeaderStays => Theme::LookBack,
     }
 }

@@ -19,6 +19,7 @@
 
 pub mod baker;
 mod byzantine;
+pub mod chain;
 pub mod command;
 pub mod coverage;
 mod device;
@@ -37,6 +38,7 @@ mod hsm_module;
 pub mod key_plan;
 mod keyring;
 pub mod keys;
+mod look_back;
 pub mod mempool;
 pub mod nemesis;
 pub mod network;

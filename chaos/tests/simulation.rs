@@ -45,6 +45,23 @@ fn every_theme_upholds_all_invariants_r19() {
 }
 
 #[test]
+fn no_block_is_signed_beside_another_signer_or_withheld_in_vain_r24() {
+    let mut counts = Counts::default();
+    for seed in 1..=6 {
+        let schedule = Schedule {
+            seed,
+            fault_duration: SPAN,
+            theme: Some(Theme::LookBack),
+        };
+
+        let outcome = schedule.run();
+        assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
+        counts.add(&outcome.counts);
+    }
+    assert!(counts.get("look-back: key paused") > 0, "{counts}");
+}
+
+#[test]
 #[ignore = "in test-rest"]
 fn every_drill_reaches_its_expected_outcome_r18() {
     for seed in 1..=DRILL_COUNT {

@@ -30,6 +30,7 @@ mod view_loop;
 )]
 pub(crate) mod tests;
 
+use std::mem;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, future};
@@ -38,6 +39,7 @@ use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
 use raft_store::replica::Replica;
 use rules::NodeId;
+use rules::health::ChainAccess;
 use rules::state::{KeyRole, State};
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
@@ -169,11 +171,21 @@ impl Cluster {
             .send_modify(|current| current.is_damaged = is_damaged);
     }
 
+    /// Records whether this node could do the look-back as the leader.
+    pub fn set_chain_access(&self, access: ChainAccess) {
+        self.0
+            .context
+            .capabilities
+            .send_if_modified(|current| mem::replace(&mut current.chain_access, access) != access);
+    }
+
     /// Updates the capabilities that this node reports to its peers. On the leader, a change can
-    /// trigger a leadership transfer. `is_damaged` is ignored, because the file check owns it.
+    /// trigger a leadership transfer. `is_damaged` and `chain_access` are ignored, because they have
+    /// their own setters.
     pub fn set_capabilities(&self, mut capabilities: Capabilities) {
         self.0.context.capabilities.send_if_modified(|current| {
             capabilities.is_damaged = current.is_damaged;
+            capabilities.chain_access = current.chain_access;
             let changed = *current != capabilities;
             *current = capabilities;
             changed

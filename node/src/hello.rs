@@ -22,6 +22,7 @@ use std::sync::Arc;
 use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
 use rules::NodeId;
+use rules::health::ChainAccess;
 use status::NodeDiagnostics;
 use tezos::PublicKeyHash;
 use tezos::sanitize::single_line;
@@ -55,6 +56,7 @@ pub(crate) enum Tag {
     Latency = 10,
     TrialKeys = 11,
     DeterministicKeys = 12,
+    ChainAccess = 16,
 }
 
 /// Empty extensions that we send but don't read. Without them, version 0.12.0 would send us
@@ -96,6 +98,8 @@ pub(crate) struct Extensions {
     pub(crate) trial_keys: BTreeSet<PublicKeyHash>,
     /// The keys in `auto` signature mode that the sender holds in a deterministic keystore.
     pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
+    /// Whether the sender could do the look-back as the leader.
+    pub(crate) chain_access: ChainAccess,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -152,6 +156,9 @@ impl Extensions {
                 codec::encode(&self.deterministic_keys).ok(),
             );
         }
+        if self.chain_access != ChainAccess::default() {
+            put(Tag::ChainAccess, codec::encode(&self.chain_access).ok());
+        }
 
         encoded
     }
@@ -185,6 +192,9 @@ impl Extensions {
                 .unwrap_or_default(),
             deterministic_keys: reader
                 .read(Tag::DeterministicKeys, codec::decode)
+                .unwrap_or_default(),
+            chain_access: reader
+                .read(Tag::ChainAccess, codec::decode)
                 .unwrap_or_default(),
         };
         (extensions, reader.errors)

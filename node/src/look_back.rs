@@ -1,43 +1,41 @@
 //! Reads the last blocks of each [gap](rules::change::look_back::Gap) in a key's attestations, and
-//! pauses the key if they show another signer. [`rules::change::look_back`] makes the decisions.
+//! pauses the key if they show another signer or are lost. [`rules::change::look_back`] explains why.
 //!
 //! The leader looks a gap up as soon as an attestation ends it, and votes never wait for the result.
 //! A request for a block does wait, and does the reading itself if the lookup is outstanding.
 //!
-//! **Invariant:** a block that follows a gap is granted only after a finished lookup that shows no
-//! other signer. Such a lookup merely lets the request proceed to the signing rules.
-//!
-//! Results are neither stored nor shared, so a new leader repeats the lookup for each key's last
-//! gap, unless a block has been granted since. That can't start a second pause, because the first
-//! one has raised the key's first level so far that the gap's levels no longer count.
+//! **Invariant:** a new block is granted only if every gap that the cluster remembers is clean, as is
+//! the gap that the block itself would end. That merely lets the request proceed to the signing rules.
 
-mod attempt;
-mod lookups;
+mod background;
+mod blocks;
+mod chain;
+mod finding;
+mod reports;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raft_store::replica::{CommitError, Replica};
-use rules::change::look_back::{Observation, plan_observation};
+use raft_store::state_machine::UnreadGaps;
+use raft_store::types::EntryId;
+use rules::change::look_back::{Pause, plan_pause};
 use rules::command::ApplyOutcome;
+use rules::mutant::{self, Mutant};
 use rules::state::State;
 use status::{Fault, LookBackObstacle, SuspectedSigner};
 use tezos::message::ConsensusMessage;
 use tezos::{Kind, Level, PublicKeyHash};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use self::attempt::Attempt;
-use self::lookups::{Finding, Lookups};
+use self::blocks::{Attempt, Blocks};
+pub use self::chain::{Attesters, Chain};
+use self::finding::{Finding, judge};
+use self::reports::{PauseReason, Reports};
 use crate::cluster::{Cluster, after};
 use crate::config::Times;
-use crate::log_limiter::LogLimiter;
-use crate::octez_node::OctezNode;
-
-/// How soon a new gap is noticed.
-const GAP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a lookup can fail before the operator hears of it, unless it costs a block first. This
 /// leaves octez-node time to restart, or to catch up after a short outage.
@@ -47,20 +45,12 @@ const FAILURE_GRACE_MINUTES: u32 = 5;
 #[derive(Debug)]
 pub struct LookBack {
     cluster: Cluster,
-    node: OctezNode,
     times: Times,
-    lookups: Mutex<Lookups>,
-    failures: Mutex<BTreeMap<PublicKeyHash, Failure>>,
-    suspected_signers: Mutex<BTreeMap<PublicKeyHash, SuspectedSigner>>,
-}
-
-/// What keeps a key's lookups from ending with a clean result.
-#[derive(Debug)]
-struct Failure {
-    obstacle: LookBackObstacle,
-    since: Instant,
-    /// Whether a block has been withheld, or an earlier leader was already reporting this failure.
-    is_urgent: bool,
+    blocks: Blocks,
+    /// The level of each key's last withheld block. The log knows nothing of the gap that it would
+    /// have ended, but the operator must hear when blocks can be signed again.
+    withheld_blocks: Mutex<BTreeMap<PublicKeyHash, Level>>,
+    reports: Mutex<Reports>,
 }
 
 /// Whether a request can go on to the signing rules.
@@ -71,44 +61,15 @@ pub(crate) enum Verdict {
 }
 
 impl LookBack {
-    pub(crate) fn new(cluster: Cluster, node: OctezNode, times: Times) -> Arc<Self> {
+    /// Creates the look-back. [`Self::run`] must be running too.
+    pub fn new(cluster: Cluster, chain: impl Chain + 'static, times: Times) -> Arc<Self> {
         Arc::new(Self {
             cluster,
-            node,
             times,
-            lookups: Mutex::default(),
-            failures: Mutex::default(),
-            suspected_signers: Mutex::default(),
+            blocks: Blocks::new(Box::new(chain)),
+            withheld_blocks: Mutex::default(),
+            reports: Mutex::default(),
         })
-    }
-
-    /// Works on the outstanding lookups whenever this node is the leader, until aborted.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let failure_log = LogLimiter::per_minute(1);
-        let interval = self.times.witness_interval.min(GAP_CHECK_INTERVAL);
-        loop {
-            self.cluster.ticker().next(interval).await;
-            let Some(replica) = self.cluster.replica() else {
-                continue;
-            };
-
-            self.forget_finished_pauses(&replica.state());
-            if !self.is_leader() {
-                *self.lookups.lock() = Lookups::default();
-                self.adopt_leaders_failure();
-                continue;
-            }
-
-            if let Err(obstacle) = self.look_up_all_keys(replica).await {
-                if failure_log.try_acquire() {
-                    tracing::warn!(
-                        reason = %obstacle,
-                        "blocks will be withheld until the look-back has ruled out another signer"
-                    );
-                }
-                sleep(self.times.witness_interval.saturating_sub(interval)).await;
-            }
-        }
     }
 
     /// Holds a block back until its key's lookups have finished, but leaves time to sign it before
@@ -125,34 +86,44 @@ impl LookBack {
         if !self.is_new_block(&replica.state(), key, message) {
             return Ok(Verdict::Proceed);
         }
+        if mutant::active(Mutant::BlockDoesNotWait) {
+            return Ok(Verdict::Proceed);
+        }
+        if !self.knows_all_gaps(replica) {
+            replica.read_barrier(deadline).await?;
+        }
 
-        let block = Some(message.level_round().level);
+        let level = message.level_round().level;
         let mut attempt = Attempt::default();
-        let lookup = self.look_up(replica, key, block, &mut attempt);
-        if timeout(time_for_lookup(deadline), lookup).await == Ok(Ok(())) {
+        let lookup = self.look_up(replica, key, Some(level), &mut attempt);
+        if timeout(time_for_lookup(deadline), lookup).await == Ok(Finding::Clean) {
             return Ok(Verdict::Proceed);
         }
 
         // The baker won't retry a withheld block. If this node has been cut off or is behind, the
         // request must fail instead, so that it can reach a leader that is able to sign.
         replica.read_barrier(deadline).await?;
-        let finding = self.examine(replica, key, block, &attempt);
-        let Err(obstacle) = self.conclude(key, finding) else {
+        let finding = self.examine(replica, key, Some(level), &attempt);
+        let Some(obstacle) = self.obstacle(finding) else {
             return Ok(Verdict::Proceed);
         };
 
-        if let Some(failure) = self.failures.lock().get_mut(&key) {
-            failure.is_urgent = true;
-        }
+        self.withheld_blocks.lock().insert(key, level);
+        self.reports.lock().note_withheld_block(key, &obstacle);
         Ok(Verdict::Withhold(obstacle))
     }
 
-    /// Returns the reasons for the current pauses that this node has started.
+    /// Returns the current pauses that this node has started because of another signer.
     pub(crate) fn suspected_signers(&self) -> BTreeMap<PublicKeyHash, SuspectedSigner> {
-        self.suspected_signers.lock().clone()
+        self.reports.lock().suspected_signers()
     }
 
-    /// Reports one key whose blocks are being withheld. Any others usually share its obstacle.
+    /// Returns the first levels of the other pauses that this node has started.
+    pub(crate) fn pauses_for_lost_evidence(&self) -> BTreeMap<PublicKeyHash, Level> {
+        self.reports.lock().pauses_for_lost_evidence()
+    }
+
+    /// Reports one key whose blocks are being withheld.
     pub(crate) fn fault(&self) -> Option<Fault> {
         if !self.is_leader() {
             return None;
@@ -160,54 +131,24 @@ impl LookBack {
 
         let grace = self.times.minute().saturating_mul(FAILURE_GRACE_MINUTES);
         let state = self.cluster.replica()?.state();
-        let can_bake = |key| {
-            let enrolled = state.keys.get(key);
-            enrolled.is_some_and(|enrolled| enrolled.policy.kinds.contains(&Kind::Block))
-        };
-
-        let failures = self.failures.lock();
-        let (key, failure) = failures.iter().find(|(key, failure)| {
-            can_bake(key) && (failure.is_urgent || failure.since.elapsed() >= grace)
-        })?;
-        Some(Fault::BlocksWithheld {
-            key: *key,
-            obstacle: failure.obstacle.clone(),
-        })
+        self.reports.lock().fault(&state, grace)
     }
 
     fn is_leader(&self) -> bool {
         self.cluster.view().borrow().is_leader
     }
 
-    /// Mirrors the leader's report, so that a failover doesn't resolve its alert. If this node takes
-    /// over, only a successful lookup of its own does.
-    fn adopt_leaders_failure(&self) {
-        let extensions = {
-            let view = self.cluster.view();
-            let view = view.borrow();
-            let Some(leader) = view.leader.and_then(|id| view.peers.get(&id)) else {
-                return;
-            };
-            Arc::clone(&leader.extensions)
-        };
-
-        let mut failures = self.failures.lock();
-        failures.clear();
-        for fault in extensions.diagnostics.iter().flat_map(|own| &own.faults) {
-            if let Fault::BlocksWithheld { key, obstacle } = fault {
-                let failure = Failure {
-                    obstacle: obstacle.clone(),
-                    since: Instant::now(),
-                    is_urgent: true,
-                };
-                failures.insert(*key, failure);
-            }
-        }
+    /// A new leader may have yet to apply its predecessor's last entries.
+    fn knows_all_gaps(&self, replica: &Replica) -> bool {
+        let applied = replica.state().applied().map(EntryId::from);
+        let view = self.cluster.view();
+        let view = view.borrow();
+        view.is_leader && applied.is_some_and(|applied| applied.term == view.term)
     }
 
     /// A block at or below the watermark is either a retry or bound to be refused.
     fn is_new_block(&self, state: &State, key: PublicKeyHash, message: &ConsensusMessage) -> bool {
-        let chain = self.node.chain();
+        let chain = self.blocks.chain.id();
         if message.kind() != Kind::Block || message.chain() != chain {
             return false;
         }
@@ -216,21 +157,7 @@ impl LookBack {
         key.and_then(|key| key.watermark(chain, Kind::Block)) < Some(message.level_round())
     }
 
-    /// Returns the last obstacle, because one key's failure must not keep the others waiting.
-    async fn look_up_all_keys(&self, replica: &Replica) -> Result<(), LookBackObstacle> {
-        let keys: Vec<_> = replica.state().keys.keys().copied().collect();
-        let mut attempt = Attempt::default();
-        let mut result = Ok(());
-        for key in keys {
-            result = self
-                .look_up(replica, key, None, &mut attempt)
-                .await
-                .and(result);
-        }
-        result
-    }
-
-    /// Takes a key's lookups as far as `attempt` can, including the one for a requested `block`.
+    /// Reads a key's gaps, including the one before a requested `block`, and pauses it if necessary.
     ///
     /// A request doesn't wait for the background task to read the same blocks, because that task could
     /// be stuck on a connection from before octez-node recovered.
@@ -240,16 +167,49 @@ impl LookBack {
         key: PublicKeyHash,
         block: Option<Level>,
         attempt: &mut Attempt,
-    ) -> Result<(), LookBackObstacle> {
-        while let Finding::Unread(levels) = self.examine(replica, key, block, attempt) {
-            self.read_blocks(levels, attempt).await;
+    ) -> Finding {
+        let finding = self.read_gaps(replica, key, block, attempt).await;
+        if !matches!(finding, Finding::OtherSigner { .. } | Finding::Lost(_)) {
+            return finding;
         }
-        if let Finding::OtherSigner { .. } = self.examine(replica, key, block, attempt) {
-            self.pause(replica, key, block, attempt).await;
+
+        // An outdated state could mistake another leader's signature for another signer's.
+        let deadline = after(self.times.operator_deadline);
+        if replica.read_barrier(deadline).await.is_ok() {
+            self.pause(replica, key, block, attempt, deadline).await;
         }
-        self.conclude(key, self.examine(replica, key, block, attempt))
+        self.read_gaps(replica, key, block, attempt).await
     }
 
+    /// Takes a key's lookups as far as `attempt` can.
+    async fn read_gaps(
+        &self,
+        replica: &Replica,
+        key: PublicKeyHash,
+        block: Option<Level>,
+        attempt: &mut Attempt,
+    ) -> Finding {
+        loop {
+            match self.examine(replica, key, block, attempt) {
+                Finding::Untried(levels) => self.blocks.read(levels, attempt).await,
+                // A pause costs attestations, and is useless if its own blocks can't be read either.
+                Finding::Lost(reason) => {
+                    if mutant::active(Mutant::PauseWithoutBlocks) {
+                        return Finding::Lost(reason);
+                    }
+                    if self.blocks.serves_newest(attempt).await {
+                        return Finding::Lost(reason);
+                    }
+                    return Finding::Unreadable(reason);
+                }
+                finding @ (Finding::Clean
+                | Finding::OtherSigner { .. }
+                | Finding::Unreadable(_)) => return finding,
+            }
+        }
+    }
+
+    /// Judges a key's gaps by what has been read so far.
     fn examine(
         &self,
         replica: &Replica,
@@ -257,84 +217,85 @@ impl LookBack {
         block: Option<Level>,
         attempt: &Attempt,
     ) -> Finding {
+        let evidence = |level| self.blocks.evidence(key, level, attempt);
+        judge(
+            &self.gaps_of(replica, key, block),
+            evidence,
+            self.times.minute(),
+        )
+    }
+
+    /// Returns the gaps that a key's blocks wait for.
+    fn gaps_of(&self, replica: &Replica, key: PublicKeyHash, block: Option<Level>) -> UnreadGaps {
+        let chain = self.blocks.chain.id();
+        let block = self.waiting_block(key, block);
         let state = replica.state();
-        let chain = self.node.chain();
-        let Some(enrolled) = state.keys.get(&key) else {
-            return Finding::Clean;
-        };
-
-        let mut lookups = self.lookups.lock();
-        let lookups = lookups.of(key);
-        lookups.follow_attestations(state.unsettled_gap(key, chain));
-        lookups.follow_block(block, |level| state.gap_before_block(key, chain, level));
-        lookups.finding(enrolled, chain, attempt)
-    }
-
-    /// Reads the blocks with the attestations for `levels` concurrently. Each result is recorded as
-    /// it arrives, because a request can run out of time.
-    async fn read_blocks(&self, levels: Vec<Level>, attempt: &mut Attempt) {
-        let head = attempt.head(&self.node).await;
-        let read = async |level| {
-            let keys = attempt::attesting_keys(&self.node, level, head.clone()?).await?;
-            self.lookups.lock().record(level, &keys);
-            Ok(())
-        };
-
-        let results = join_all(levels.iter().copied().map(read)).await;
-        for (level, result) in levels.into_iter().zip(results) {
-            if let Err(unread) = result {
-                attempt.skip(level, unread);
-            }
+        if state.keys.get(&key).is_none_or(|key| key.is_stopped()) {
+            return UnreadGaps::default();
         }
+
+        let mut unread = state.unread_gaps(key, chain);
+        let before_block = block.and_then(|level| state.gap_before_block(key, chain, level));
+        unread.gaps.extend(before_block);
+        unread
     }
 
-    /// Starts an observation period. An edit that is refused or lost leaves the evidence standing,
-    /// so the next attempt judges it again.
+    fn waiting_block(&self, key: PublicKeyHash, requested: Option<Level>) -> Option<Level> {
+        requested.or_else(|| self.withheld_blocks.lock().get(&key).copied())
+    }
+
+    /// Starts an observation period, if the current state still calls for one. An edit that is refused
+    /// or lost leaves the gaps unread, so the next attempt judges them again.
     async fn pause(
         &self,
         replica: &Replica,
         key: PublicKeyHash,
         block: Option<Level>,
         attempt: &Attempt,
+        deadline: Instant,
     ) {
-        // An outdated state could mistake another leader's signature for another signer's.
-        let deadline = after(self.times.operator_deadline);
-        if replica.read_barrier(deadline).await.is_err() {
-            return;
-        }
-        let Finding::OtherSigner {
-            gap,
-            attested_level,
-        } = self.examine(replica, key, block, attempt)
+        // Plan first, so that the edit is refused if the key changes after it has been judged.
+        let requested = self.waiting_block(key, block);
+        let chain = self.blocks.chain.id();
+        let pause =
+            (replica.state().keys.get(&key)).and_then(|key| plan_pause(key, chain, requested));
+        let Some(Pause {
+            first_level,
+            command,
+        }) = pause
         else {
             return;
         };
 
-        let requested = self.lookups.lock().of(key).requested_block();
-        let observation = replica.state().keys.get(&key).and_then(|enrolled| {
-            plan_observation(enrolled, self.node.chain(), gap, attested_level, requested)
-        });
-        let Some(Observation {
-            first_level,
-            command,
-        }) = observation
-        else {
-            return;
+        let attested_level = match self.examine(replica, key, block, attempt) {
+            Finding::OtherSigner { attested_level } => {
+                tracing::error!(
+                    %key,
+                    %attested_level,
+                    %first_level,
+                    "pausing this key because the chain shows that another signer attested with it; \
+                     stop that signer now, or you could be slashed"
+                );
+                Some(attested_level)
+            }
+            Finding::Lost(reason) => {
+                tracing::warn!(
+                    %key,
+                    %first_level,
+                    %reason,
+                    "pausing this key once, because an earlier gap can no longer be checked"
+                );
+                None
+            }
+            Finding::Clean | Finding::Untried(_) | Finding::Unreadable(_) => return,
         };
 
         // Record the reason first, because the edit can commit even if we never get a reply.
-        let suspected = SuspectedSigner {
-            attested_level,
+        let reason = PauseReason {
             first_level,
+            attested_level,
         };
-        self.suspected_signers.lock().insert(key, suspected);
-        tracing::error!(
-            %key,
-            %attested_level,
-            %first_level,
-            "pausing this key because the chain shows that another signer attested with it; stop \
-             that signer now, or you could be slashed"
-        );
+        self.reports.lock().note_pause(key, reason);
 
         let committed = self.cluster.propose(command, deadline).await;
         match committed.map(|committed| committed.outcome) {
@@ -343,41 +304,19 @@ impl LookBack {
         }
     }
 
-    /// Turns a finding into a result, and keeps track of how long the key's lookups have failed.
-    fn conclude(&self, key: PublicKeyHash, finding: Finding) -> Result<(), LookBackObstacle> {
-        let node = &self.node;
-        let obstacle = match finding {
-            Finding::Clean => {
-                self.failures.lock().remove(&key);
-                return Ok(());
+    fn obstacle(&self, finding: Finding) -> Option<LookBackObstacle> {
+        let error = match finding {
+            Finding::Clean => return None,
+            Finding::OtherSigner { attested_level } => {
+                return Some(LookBackObstacle::OtherSigner { attested_level });
             }
-            Finding::OtherSigner { attested_level, .. } => {
-                LookBackObstacle::OtherSigner { attested_level }
+            Finding::Unreadable(error) | Finding::Lost(error) => error,
+            Finding::Untried(_) => {
+                let node = self.blocks.chain.name();
+                format!("{node} did not serve the last blocks in time")
             }
-            Finding::Unreadable(error) => LookBackObstacle::OctezNode { error },
-            Finding::Unread(_) => LookBackObstacle::OctezNode {
-                error: format!("{} did not serve the last blocks in time", node.name()),
-            },
         };
-
-        self.failures
-            .lock()
-            .entry(key)
-            .and_modify(|failure| failure.obstacle = obstacle.clone())
-            .or_insert_with(|| Failure {
-                obstacle: obstacle.clone(),
-                since: Instant::now(),
-                is_urgent: false,
-            });
-        Err(obstacle)
-    }
-
-    fn forget_finished_pauses(&self, state: &State) {
-        self.suspected_signers.lock().retain(|hash, suspected| {
-            let key = state.keys.get(hash).filter(|key| key.enabled);
-            key.and_then(|key| key.highest_watermark(self.node.chain()))
-                .is_some_and(|highest| highest.level < suspected.first_level)
-        });
+        Some(LookBackObstacle::OctezNode { error })
     }
 }
 

@@ -25,6 +25,7 @@ mod drain;
 mod late_keys;
 mod listeners;
 mod log;
+mod octez_chain;
 mod power;
 mod process;
 mod retry;

@@ -27,6 +27,7 @@ pub use grant::{
 use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
 use rules::NodeId;
+use rules::change::look_back::Gap;
 use rules::command::{
     AUTO_MODE_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Proposal,
     Refusal,
@@ -34,6 +35,7 @@ use rules::command::{
 use rules::mutant::{self, Mutant};
 use rules::policy::{AllowedConsensus, AllowedNonConsensus};
 use rules::state::SignatureMode;
+use tezos::{ChainId, PublicKeyHash};
 use tokio::time::Instant;
 
 use crate::audit::Auditor;
@@ -268,6 +270,21 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Committed, CommitError> {
         self.commit(Action::Command(command), deadline).await
+    }
+
+    /// Tells every node that the chain shows no other signer in `gap`.
+    ///
+    /// # Errors
+    /// Fails if the entry isn't known to be committed. It is safe to retry.
+    pub async fn mark_clean(
+        &self,
+        key: PublicKeyHash,
+        chain: ChainId,
+        gap: Gap,
+        deadline: Instant,
+    ) -> Result<(), CommitError> {
+        let mark = Action::Permit(gap.clean_mark(key, chain));
+        self.commit(mark, deadline).await.map(drop)
     }
 
     pub fn node_id(&self) -> NodeId {

@@ -31,3 +31,25 @@ pub enum DiskHealth {
     /// Free space is running low.
     AlmostFull,
 }
+
+/// Whether a node could do the [look-back](crate::change::look_back) as the leader, from worst to best.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ChainAccess {
+    /// It has no `octez_node`, so it would sign a block without any evidence.
+    Unset,
+    /// Its octez-node is unreachable, hung or far behind, or a lookup is failing.
+    Failing,
+    /// Nothing is known to be wrong.
+    #[default]
+    Working,
+    /// It has read the chain since it learned that the leader can't.
+    Confirmed,
+}
+
+impl ChainAccess {
+    /// Returns whether the node can read the chain, as far as it knows.
+    #[must_use]
+    pub const fn can_read(self) -> bool {
+        matches!(self, Self::Working | Self::Confirmed)
+    }
+}

@@ -196,6 +196,24 @@ mutants! {
     SnapshotWithoutBakers = "bakers: missing in a snapshot",
     /// Report a baker's conflict with its own request as `other_baker`.
     OwnConflictExcused = "bakers: own conflict excused",
+    /// Grant a block without waiting for the look-back.
+    BlockDoesNotWait = "look-back: block does not wait",
+    /// Excuse everything below the first level of a key that has never attested here.
+    NewKeyNotLookedUp = "look-back: period of a new key not looked up",
+    /// Forget an unread gap when the next one ends.
+    OnlyLastGapKept = "look-back: only the last gap kept",
+    /// Omit the unread gaps from snapshots.
+    SnapshotWithoutGaps = "look-back: gaps missing in a snapshot",
+    /// Let an attestation that was never signed shorten a gap.
+    UnsignedGrantEndsGap = "look-back: unsigned grant ends a gap",
+    /// Keep a clean result from the other nodes.
+    CleanGapNotShared = "look-back: clean gap not shared",
+    /// Take a block that octez-node lacks for one without the key's attestation.
+    MissingBlockIsClean = "look-back: missing block is clean",
+    /// Pause for lost evidence although octez-node serves no blocks at all.
+    PauseWithoutBlocks = "look-back: pause without any blocks",
+    /// Keep a leader that can't read the chain.
+    BlindLeaderStays = "look-back: blind leader stays",
 }
 
 /// Returns whether the mutant is active in this thread.

@@ -87,9 +87,12 @@ pub struct NodeDiagnostics {
     /// The members whose [role is undecided](crate::NodeReport::role_undecided).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided_nodes: BTreeSet<Fingerprint>,
-    /// A sample of the keys that the node has paused as the leader.
+    /// A sample of the keys that the node has paused as the leader because of another signer.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub suspected_signers: BTreeMap<PublicKeyHash, SuspectedSigner>,
+    /// Likewise for the keys with a gap that could no longer be read, and the end of each pause.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lost_evidence: BTreeMap<PublicKeyHash, Level>,
 }
 
 /// Why the leader has [started an observation period](rules::change::look_back).

@@ -148,6 +148,11 @@ impl Collector {
             | Event::Decided { .. }
             | Event::OperatorReplied { .. }
             | Event::Healed { .. }
+            | Event::WithoutOctezNode { .. }
+            | Event::AttestedElsewhere { .. }
+            | Event::EvidenceLost { .. }
+            | Event::Paused { .. }
+            | Event::ChainReadable { .. }
             | Event::State { .. } => {}
         }
     }

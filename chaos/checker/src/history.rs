@@ -254,6 +254,21 @@ pub enum Event {
         key: String,
         bytes: String,
     },
+    /// A node has no `octez_node`, and therefore never looks back. Only a history with a simulated
+    /// chain has this event and the next four.
+    WithoutOctezNode { node: u64 },
+    /// Another signer's attestation for `level` is in the chain.
+    AttestedElsewhere { key: String, level: i64 },
+    /// An octez-node that serves other blocks has lacked the attestations for `level` for a minute.
+    EvidenceLost { level: i64 },
+    /// The look-back raised a key's first level. This can appear a little after its effects.
+    Paused { key: String, first_level: i64 },
+    /// Until the next fault, a quorum is stable, no other signer runs, and a node that has the keys can
+    /// read the chain.
+    ChainReadable {
+        /// The time within which the cluster must now have dealt with any gap.
+        bound_us: u64,
+    },
     /// An operator sent a command.
     OperatorAsked {
         command: u64,

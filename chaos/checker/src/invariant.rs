@@ -10,6 +10,7 @@ mod disabled_in_log;
 mod durability;
 mod evidence;
 mod liveness;
+mod look_back;
 mod members;
 mod new_voters;
 mod one_message;
@@ -103,6 +104,7 @@ fn per_cluster_checks<'h>() -> Vec<Box<dyn Check<'h> + 'h>> {
         Box::<new_voters::NewVoters>::default(),
         Box::<removed::Removed>::default(),
         Box::<state_hashes::StateHashes<'h>>::default(),
+        Box::<look_back::LookBack<'h>>::default(),
         Box::<own_signatures::OwnSignatures<'h>>::default(),
         Box::<partial_signatures::PartialSignatures<'h>>::default(),
     ]

@@ -237,6 +237,14 @@ impl<'h> ParsedHistory<'h> {
         }
     }
 
+    /// Returns the key and the new first level of every pause in the run.
+    pub(crate) fn pauses(&self) -> impl Iterator<Item = (&'h str, i64)> {
+        self.lines.iter().filter_map(|line| match line.event {
+            Event::Paused { key, first_level } => Some((key.as_str(), *first_level)),
+            _ => None,
+        })
+    }
+
     /// Returns whether the cluster may have recorded signatures of `key` in its log.
     pub(crate) fn may_record_signatures(&self, key: &str) -> bool {
         self.signature_mode(key) != Some(SignatureMode::Deterministic)

@@ -71,6 +71,12 @@ pub enum Invariant {
     /// A block is refused as `other_baker` only because of another baker, and as `conflict` only
     /// because of the same baker.
     I26,
+    /// No new block is signed while the levels that count in a gap show another signer, unless a later
+    /// pause has replaced that gap.
+    I27,
+    /// Without another signer, blocks are signed soon after a node can read the chain, and a key is
+    /// paused only if evidence was lost.
+    I28,
     /// The history is complete, is consistent and contains a signature. A violation means that the
     /// run proves nothing, not that the signer misbehaved.
     Evidence,
@@ -78,7 +84,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants, in the order of their numbers.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 29] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -105,6 +111,8 @@ impl Invariant {
         Self::I24,
         Self::I25,
         Self::I26,
+        Self::I27,
+        Self::I28,
         Self::Evidence,
     ];
 
@@ -139,6 +147,8 @@ impl Invariant {
             }
             Self::I25 => "a later round has the consent of each baker that may be locked",
             Self::I26 => "a block refusal blames the baker that caused it",
+            Self::I27 => "no block is signed while a gap shows another signer",
+            Self::I28 => "no block is withheld and no key is paused without a reason",
             Self::Evidence => "the history is complete, and something was signed",
         }
     }

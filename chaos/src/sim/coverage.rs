@@ -26,6 +26,11 @@ impl Coverage {
         }
     }
 
+    /// Counts a situation at most once, so that the sum over many runs is a number of schedules.
+    pub fn count_once(&self, name: &str) {
+        self.0.lock().0.insert(name.to_owned(), 1);
+    }
+
     pub fn counts(&self) -> Counts {
         self.0.lock().clone()
     }

@@ -8,8 +8,10 @@ use std::time::Duration;
 use node::request::SignRequest;
 use parking_lot::Mutex;
 use raft_store::hello::Boot;
+use rules::change::OBSERVATION_LEVELS;
 use tokio::time::Instant;
 
+use super::chain::SimChain;
 use super::coverage::Coverage;
 use super::fault_point::SimProcess;
 use super::history::History;
@@ -24,6 +26,7 @@ pub struct Environment {
     pub coverage: Coverage,
     pub network: Network,
     pub mempool: SimMempool,
+    pub chain: SimChain,
     pub boots: Boots,
     /// Every authenticated request for a threshold key. A Byzantine node can replay any of them.
     pub intercepted_requests: Mutex<Vec<SignRequest>>,
@@ -48,6 +51,10 @@ impl Environment {
             coverage: Coverage::default(),
             network: Network::new(plan.seed, plan.conditions),
             mempool: SimMempool::default(),
+            chain: SimChain::new(
+                plan.seed,
+                plan.start_level().saturating_sub(OBSERVATION_LEVELS),
+            ),
             boots: Boots::default(),
             intercepted_requests: Mutex::default(),
             nodes: Mutex::default(),

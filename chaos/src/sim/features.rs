@@ -67,7 +67,8 @@ impl Features {
         };
         Self {
             redundant_bakers: theme == Theme::Bakers,
-            membership_changes: theme == Theme::Members,
+            membership_changes: theme == Theme::Members
+                || (theme == Theme::LookBack && seed.is_multiple_of(4)),
             ..Self::with(keystore)
         }
     }

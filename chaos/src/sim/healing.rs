@@ -27,9 +27,7 @@ const BLOCK_TIME: Duration = Duration::from_secs(6);
 
 /// Clears all faults, and checks that the cluster signs and is as fault tolerant as it reports.
 pub async fn heal(world: &Arc<World>) {
-    world.start_healing();
-    end_faults(world);
-    stop_replaced_disks(world);
+    stop_faults(world);
     let healed = surviving_voters(world).await;
 
     // Skip well past any level that the bakers or the operator can have reached.
@@ -63,6 +61,26 @@ pub async fn heal(world: &Arc<World>) {
         let level = key.start_level.saturating_add(steps).saturating_add(1);
         tenderbake::must_sign(world, &healed, key, level).await;
     }
+}
+
+/// Clears all faults, waits until every voter is running, and returns the voters.
+pub(super) async fn restore(world: &Arc<World>) -> Vec<Machine> {
+    stop_faults(world);
+    if world.plan.features.membership_changes {
+        return settle(world).await;
+    }
+
+    for host in world.hosts() {
+        host.start();
+    }
+    world.wait_for_leader(SIGNING_DEADLINE).await;
+    world.machines()
+}
+
+fn stop_faults(world: &Arc<World>) {
+    world.start_healing();
+    end_faults(world);
+    stop_replaced_disks(world);
 }
 
 /// Completes any membership change, and returns the machines that must be able to sign.

@@ -322,7 +322,8 @@ impl Host {
             running,
             keyring,
             Arc::clone(&self.signers),
-            self.environment.plan.times(),
+            Arc::clone(&self.environment),
+            self.machine,
         ));
         runtime::spawn(process::monitor_chain(
             cluster.clone(),

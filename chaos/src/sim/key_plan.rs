@@ -169,6 +169,22 @@ impl KeyPlan {
         }
     }
 
+    /// Draws a key that starts after an observation period. Its mode is explicit, so that the checker
+    /// knows whether a grant counts as a signature.
+    fn draw_new(rng: &mut SimRng, set: usize) -> Self {
+        let signatures = if rng.chance(500) {
+            SignatureMode::Recorded
+        } else {
+            SignatureMode::Deterministic
+        };
+        Self {
+            signatures,
+            first_level: 1_000,
+            bakers: 0,
+            ..Self::new(Curve::Ed25519, set, 1_000)
+        }
+    }
+
     /// Draws a key that is migrated from another signer during the run.
     fn draw_imported(rng: &mut SimRng, set: usize) -> Self {
         let level = rng.between_u32(50, 5_000);
@@ -240,6 +256,7 @@ pub(super) fn draw_keys(rng: &mut SimRng, theme: Theme, features: Features) -> V
             vec![drill_key, KeyPlan::draw_in_hsm(rng, 1)]
         }
         Theme::Combined => draw_combined_keys(rng, features),
+        Theme::LookBack => (0..2).map(|set| KeyPlan::draw_new(rng, set)).collect(),
         Theme::Rivals => vec![
             KeyPlan::draw_in_hsm(rng, 0),
             KeyPlan::draw_threshold(rng, 0, 1),

@@ -175,6 +175,7 @@ const fn weights(theme: Theme) -> &'static [(u64, Fault)] {
         Theme::Disks => DISKS,
         Theme::Snapshots => SNAPSHOTS,
         Theme::Members | Theme::Traitor => MEMBERS,
+        Theme::LookBack => LOOK_BACK,
         Theme::Drills | Theme::Rivals | Theme::Slow => &[],
     }
 }
@@ -297,4 +298,22 @@ const SNAPSHOTS: &[(u64, Fault)] = &[
     (4, Fault::Transfer),
     (6, Fault::SlowDisk),
     (6, Fault::Isolate),
+];
+
+const LOOK_BACK: &[(u64, Fault)] = &[
+    (10, Fault::Kill),
+    (8, Fault::PowerCut),
+    (6, Fault::PowerCutAll),
+    (6, Fault::KillAll),
+    (6, Fault::AtFaultPoint),
+    (3, Fault::LeaderLosesTail),
+    (6, Fault::Pause),
+    (6, Fault::Drain),
+    (10, Fault::Transfer),
+    (4, Fault::Isolate),
+    (4, Fault::IsolateUntilPurged),
+    (3, Fault::OneWay),
+    (3, Fault::Lossy),
+    (3, Fault::SlowDisk),
+    (3, Fault::Signers),
 ];

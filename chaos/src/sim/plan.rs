@@ -76,7 +76,11 @@ impl Plan {
             _ => (1_000, 15_000),
         };
 
-        let short_log_per_mille = if theme == Theme::Bakers { 500 } else { 200 };
+        let short_log_per_mille = if matches!(theme, Theme::Bakers | Theme::LookBack) {
+            500
+        } else {
+            200
+        };
         let has_short_log = theme == Theme::Snapshots || rng.chance(short_log_per_mille);
         let (snapshot_every, snapshot_keep) = if has_short_log {
             (rng.between(8, 40), rng.between(0, 12))
@@ -117,7 +121,7 @@ impl Plan {
     /// Switches the keys of most schedules to the default signature mode.
     pub(super) fn draw_signature_mode(&mut self) {
         let mut rng = SimRng::new(self.seed, RngStream::SignatureMode, 0);
-        if !rng.chance(600) {
+        if self.theme == Theme::LookBack || !rng.chance(600) {
             return;
         }
 
@@ -128,7 +132,8 @@ impl Plan {
     /// Gives some runs high latency. Half of those also get a long log, which costs a new leader
     /// more round trips.
     fn draw_latency(&mut self, rng: &mut SimRng) {
-        let is_far = !matches!(self.theme, Theme::Traitor | Theme::Drills) && rng.chance(200);
+        let is_near = matches!(self.theme, Theme::Traitor | Theme::Drills | Theme::LookBack);
+        let is_far = !is_near && rng.chance(200);
         if is_far {
             self.max_rtt_ms = *rng.choose(&[40, 120, 300]).unwrap_or(&0);
             self.conditions.delay_us = (100, 900);
@@ -189,10 +194,21 @@ impl Plan {
 
     /// Returns the `[times]` settings of every node.
     pub fn times(&self) -> Times {
-        Times {
+        let mut times = Times {
             turn_ms: self.features.turn_ms,
             ..Times::default()
+        };
+        if self.theme == Theme::LookBack {
+            times.witness_interval = self.block_time;
         }
+        times
+    }
+
+    /// Returns whether a machine has the `octez_node` setting, which a few lack by mistake.
+    #[must_use]
+    pub fn has_octez_node(&self, machine: Machine) -> bool {
+        let index = machine.0.saturating_add(100);
+        !SimRng::new(self.seed, RngStream::Chain, index).chance(120)
     }
 
     /// Describes the plan for the first line of the history.
@@ -230,6 +246,7 @@ const fn fault_gap_ms(theme: Theme) -> (u64, u64) {
         | Theme::Snapshots
         | Theme::Shares => (100, 900),
         Theme::Disks => (200, 600),
+        Theme::LookBack => (500, 2_500),
         Theme::Members
         | Theme::Bakers
         | Theme::Traitor
@@ -247,6 +264,8 @@ fn draw_block_time(rng: &mut SimRng, theme: Theme, features: Features) -> Durati
 
     if features.redundant_bakers {
         ms(300)
+    } else if theme == Theme::LookBack {
+        ms(100)
     } else if theme == Theme::Traitor {
         // BLS costs a lot of CPU time, and the attacks need only a few levels.
         ms(drawn_ms.max(1_000))
@@ -270,7 +289,7 @@ fn draw_conditions(rng: &mut SimRng, theme: Theme) -> LinkConditions {
     match theme {
         // Peers can detect a replaced disk only if they received the earlier status messages.
         Theme::Disks => lossless,
-        Theme::Drills | Theme::Slow => LinkConditions {
+        Theme::Drills | Theme::Slow | Theme::LookBack => LinkConditions {
             delay_us: (100, 900),
             ..lossless
         },

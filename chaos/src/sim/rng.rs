@@ -32,6 +32,8 @@ pub enum RngStream {
     Byzantine,
     /// Which keys use the default signature mode.
     SignatureMode,
+    /// The outages, the other signer and the octez-nodes of the look-back's theme.
+    Chain,
 }
 
 /// A stream of random numbers.
@@ -118,6 +120,7 @@ impl RngStream {
             Self::Product => 8,
             Self::Byzantine => 9,
             Self::SignatureMode => 11,
+            Self::Chain => 12,
         }
     }
 }

@@ -17,7 +17,8 @@ use super::setup::{create_cluster, in_virtual_time};
 use super::theme::Theme;
 use super::world::World;
 use super::{
-    device_drill, drills, healing, nemesis, node_state, recovery, rivals, slow, tenderbake,
+    device_drill, drills, healing, look_back, nemesis, node_state, recovery, rivals, slow,
+    tenderbake,
 };
 
 /// The inputs that determine a run.
@@ -113,6 +114,8 @@ async fn simulate(plan: Plan) -> Recording {
     } else if let Some(operator) = create_cluster(&world).await {
         if world.plan.theme == Theme::Slow {
             slow::run(&world).await;
+        } else if world.plan.theme == Theme::LookBack {
+            look_back::run(&world, operator).await;
         } else {
             inject_faults_and_heal(&world, operator).await;
         }

@@ -51,6 +51,8 @@ pub enum Theme {
     Slow,
     /// All faults, with a random combination of features.
     Combined,
+    /// Outages beside another signer, with octez-nodes that are down, slow, behind or pruned.
+    LookBack,
 }
 
 impl Theme {
@@ -85,6 +87,7 @@ impl Theme {
             Self::Bakers => "bakers",
             Self::Slow => "slow",
             Self::Combined => "combined",
+            Self::LookBack => "look-back",
         }
     }
 }

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
-use rules::health::{DiskHealth, Power};
+use rules::health::{ChainAccess, DiskHealth, Power};
 use status::NodeDiagnostics;
 use tezos::PublicKeyHash;
 
@@ -42,6 +42,7 @@ pub struct Capabilities {
     /// Whether its disk is full or almost full, which `disk` hides if it is also slow.
     pub is_low_on_space: bool,
     pub power: Power,
+    pub chain_access: ChainAccess,
     /// The voters that can reach it.
     pub reachable_from: BTreeSet<NodeId>,
 }
@@ -78,6 +79,7 @@ impl Capabilities {
             disk: hello.disk,
             is_low_on_space: diagnostics.is_some_and(|diagnostics| diagnostics.is_low_on_space),
             power: hello.power,
+            chain_access: peer.extensions.chain_access,
             // This depends on the other voters' hellos, so `View::live_voters` fills it in.
             reachable_from: BTreeSet::new(),
         })
@@ -167,8 +169,14 @@ impl Capabilities {
             Reverse(self.usable_keys().len()),
             self.is_voting_only,
             self.draining,
+            Reverse(self.chain_rank()),
             Reverse(self.preferences().len()),
         )
+    }
+
+    /// A confirmation only answers one leader's failure, so it doesn't make a node any better.
+    pub(super) fn chain_rank(&self) -> ChainAccess {
+        self.chain_access.min(ChainAccess::Working)
     }
 
     /// Returns whether the node would be useful as the leader: it isn't shutting down, and it can

@@ -242,6 +242,7 @@ impl Gossip {
             ..self.context.view.borrow().own_latency()
         });
         extensions.is_voting_only = capabilities.is_voting_only;
+        extensions.chain_access = capabilities.chain_access;
         extensions.stuck =
             self.context.view.borrow().stuck.get(&own_id) == Some(&StuckReason::Disk);
         self.rivals.add_to_hello(&mut extensions);

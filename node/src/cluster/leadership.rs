@@ -243,6 +243,9 @@ impl Leadership {
                 let needs_own_disk = situation.successors.len() < view.quorum_size();
                 has_persisted || needs_own_disk || situation.apply_delay > times.stall_threshold()
             }
+            // If the nodes share an octez-node that has just come back, our own next poll will show
+            // that. It can take a request's timeout and one more interval.
+            Reason::Blind => since.elapsed() >= times.witness_interval.saturating_mul(4),
             Reason::Healthier => {
                 let is_spaced = state
                     .transfer

@@ -230,11 +230,9 @@ impl Observer {
         let undecided_nodes = self.remembered.lock().undecided.clone();
         let old_node_names = self.old_node_names();
         let is_low_on_space = self.cluster.capabilities().is_low_on_space;
-        let suspected_signers = self
-            .look_back
-            .as_deref()
-            .map(LookBack::suspected_signers)
-            .unwrap_or_default();
+        let look_back = self.look_back.as_deref();
+        let suspected_signers = look_back.map_or_default(LookBack::suspected_signers);
+        let lost_evidence = look_back.map_or_default(LookBack::pauses_for_lost_evidence);
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
@@ -267,6 +265,7 @@ impl Observer {
             old_node_names,
             undecided_nodes,
             suspected_signers: suspected_signers.into_iter().take(KEYS_MAX).collect(),
+            lost_evidence: lost_evidence.into_iter().take(KEYS_MAX).collect(),
             extra_authorized_keys,
             // The keys for which this node has shares, but none from the newest split.
             keys_with_retired_shares: self.keyring.share_ring().keys_with_retired_shares(),

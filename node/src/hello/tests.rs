@@ -65,6 +65,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         (13, ""),
         (14, ""),
         (15, ""),
+        (16, "01a66ca81001"),
     ];
 
     let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, chain_monitor.into())]);
@@ -160,6 +161,7 @@ fn golden_values() -> Extensions {
         }),
         trial_keys: [key].into(),
         deterministic_keys: [key].into(),
+        chain_access: ChainAccess::Failing,
     }
 }
 
@@ -227,6 +229,7 @@ fn a_malformed_extension_does_not_affect_the_others() {
         Tag::Latency,
         Tag::TrialKeys,
         Tag::DeterministicKeys,
+        Tag::ChainAccess,
     ] {
         let mut encoded = golden_bytes();
         encoded.get_mut(&tag.into()).unwrap().pop();

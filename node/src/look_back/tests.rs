@@ -1,112 +1,146 @@
-use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU32, Ordering};
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use rules::change::look_back::Gap;
-use rules::command::{Edit, OperatorCommand};
-use rules::state::{Chains, EnrolledKey, SignatureMode};
-use tezos::{ChainId, Curve, SecretKey};
+use rules::command::OperatorCommand;
+use rules::state::SignatureMode;
+use tezos::{ChainId, Curve};
 
-use super::attempt::ReadError;
+use super::blocks::{Evidence, ReadError};
 use super::*;
 use crate::cluster::tests::simulation::TIMEOUT;
 use crate::sign::tests::signer::TestSigner;
 use crate::sign::tests::world::World;
 use crate::sign::tests::{attestation, signature};
 
+const MINUTE: Duration = Duration::from_secs(60);
+
 fn level(level: u32) -> Level {
     Level::new(level).unwrap()
 }
 
-fn outage_until(resumed_at: u32) -> Gap {
-    Gap {
-        start: level(1),
-        resumed_at: level(resumed_at),
-        ended_by: Kind::Attestation,
-        follows_own_attestation: true,
+fn gaps_until(levels: &[u32]) -> UnreadGaps {
+    let gap = |resumed_at: &u32| Gap {
+        start: level(resumed_at.saturating_sub(10)),
+        resumed_at: level(*resumed_at),
+    };
+    UnreadGaps {
+        gaps: levels.iter().map(gap).collect(),
+        overflow: None,
     }
 }
 
-fn new_key() -> EnrolledKey {
-    let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-    let policy = Edit::default().into_new_policy(Chains::Any {
-        first_level: Level::ZERO,
-    });
-    EnrolledKey {
-        enabled: true,
-        ..EnrolledKey::new(secret.public_key().clone(), policy, 0)
-    }
+/// A chain at level 100, in which the same keys attest every level.
+#[derive(Debug, Default)]
+struct FixedChain {
+    attesters: Attesters,
+    reads: Arc<AtomicU32>,
 }
 
-fn finding(lookups: &mut Lookups, key: &EnrolledKey, attempt: &Attempt) -> Finding {
-    lookups
-        .of(key.public_key.hash())
-        .finding(key, ChainId::MAINNET, attempt)
+impl Chain for FixedChain {
+    fn id(&self) -> ChainId {
+        ChainId::MAINNET
+    }
+
+    fn name(&self) -> String {
+        "octez-node".to_owned()
+    }
+
+    fn was_current(&self) -> bool {
+        true
+    }
+
+    fn is_current(&self) -> BoxFuture<'_, bool> {
+        async { true }.boxed()
+    }
+
+    fn head(&self) -> BoxFuture<'_, Result<Level, String>> {
+        async { Ok(level(100)) }.boxed()
+    }
+
+    fn attesters_in(&self, _block: u32) -> BoxFuture<'_, Result<Option<Attesters>, String>> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        async { Ok(Some(self.attesters.clone())) }.boxed()
+    }
 }
 
 #[test]
-fn only_the_last_two_levels_can_be_skipped_and_only_if_their_blocks_do_not_exist_yet() {
+fn only_pending_levels_can_go_unread_and_only_if_their_blocks_do_not_exist_yet() {
+    let node = || "octez-node".to_owned();
     let no_block = ReadError::NoBlockYet {
-        node: "octez-node".to_owned(),
+        node: node(),
         block: 0,
     };
-    let refused = ReadError::Failed("401".to_owned());
+    let missing_for = |seconds| ReadError::Missing {
+        node: node(),
+        block: 0,
+        duration: Duration::from_secs(seconds),
+    };
+    let clean: fn(String) -> Finding = |_| Finding::Clean;
 
-    for (unread, error, is_clean) in [
-        (98..100, &no_block, true),
-        (97..100, &no_block, false),
-        (99..100, &refused, false),
+    for (unread, error, expected) in [
+        (98..100, no_block.clone(), clean),
+        (97..100, no_block, Finding::Unreadable),
+        (99..100, ReadError::Failed(node()), Finding::Unreadable),
+        (99..100, missing_for(59), Finding::Unreadable),
+        (90..91, missing_for(60), Finding::Lost),
     ] {
-        let key = new_key();
-        let mut lookups = Lookups::default();
-        let gap = outage_until(100);
-        lookups
-            .of(key.public_key.hash())
-            .follow_attestations(Some(gap));
-
-        let mut attempt = Attempt::default();
-        for wanted in gap.last_levels() {
-            if unread.contains(&wanted.get()) {
-                attempt.skip(wanted, error.clone());
-            } else {
-                lookups.record(wanted, &BTreeSet::new());
+        let evidence = |level: Level| {
+            if unread.contains(&level.get()) {
+                return Evidence::Unreadable(error.clone());
             }
-        }
-        let expected = if is_clean {
-            Finding::Clean
-        } else {
-            Finding::Unreadable(error.to_string())
+            Evidence::NotAttested
         };
-        assert_eq!(finding(&mut lookups, &key, &attempt), expected);
-
-        // The next attempt still wants them.
-        assert_eq!(
-            finding(&mut lookups, &key, &Attempt::default()),
-            Finding::Unread(unread.map(level).collect())
-        );
+        let finding = judge(&gaps_until(&[100]), evidence, MINUTE);
+        assert_eq!(finding, expected(error.to_string()), "{unread:?}");
     }
 }
 
 #[test]
-fn one_block_serves_all_keys_and_counts_only_against_those_that_it_names() {
-    let [attesting, quiet] = [new_key(), new_key()];
-    let gap = outage_until(100);
-    let mut lookups = Lookups::default();
-    for key in [&attesting, &quiet] {
-        lookups
-            .of(key.public_key.hash())
-            .follow_attestations(Some(gap));
-    }
-    lookups.record(level(99), &[attesting.public_key.hash()].into());
-
-    let attempt = Attempt::default();
-    let other_signer = Finding::OtherSigner {
-        gap,
-        attested_level: level(99),
-    };
-    assert_eq!(finding(&mut lookups, &attesting, &attempt), other_signer);
+fn the_newest_gap_is_read_first_and_an_overflow_is_never_clean() {
+    let mut unread = gaps_until(&[100, 200]);
     assert_eq!(
-        finding(&mut lookups, &quiet, &attempt),
-        Finding::Unread((90..99).map(level).collect())
+        judge(&unread, |_| Evidence::Untried, MINUTE),
+        Finding::Untried((190..200).rev().map(level).collect())
     );
+
+    unread.overflow = unread.gaps.pop();
+    let finding = judge(&unread, |_| Evidence::NotAttested, MINUTE);
+    assert!(matches!(finding, Finding::Lost(_)), "{finding:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_block_serves_all_keys_and_counts_only_against_those_that_it_names_r24() {
+    let signers = [(); 3].map(|()| TestSigner::deterministic(Curve::Ed25519));
+    let world = World::start(1, &signers.each_ref().map(TestSigner::shared)).await;
+    let leader = world.leader().await;
+    for signer in &signers {
+        world.enroll(&signer.key(), SignatureMode::Auto).await;
+        signature(&world.sign(leader, signer, attestation(100, 1)).await);
+    }
+
+    let chain = FixedChain {
+        attesters: [signers[1].key().hash()].into(),
+        ..FixedChain::default()
+    };
+    let reads = Arc::clone(&chain.reads);
+    let node = &world.nodes[&leader].node;
+    let look_back = LookBack::new(node.cluster.clone(), chain, Times::default());
+    node.process
+        .run(timeout(MINUTE, look_back.run()))
+        .await
+        .ok();
+
+    let state = node.cluster.replica().unwrap().state();
+    let outcomes = signers.map(|signer| {
+        let key = signer.key().hash();
+        let first_level = state.keys[&key].policy.chains.first_level(ChainId::MAINNET);
+        let unread = state.unread_gaps(key, ChainId::MAINNET);
+        (first_level.unwrap().get(), unread.gaps.len())
+    });
+    assert_eq!(outcomes, [(0, 0), (130, 0), (0, 0)]);
+    assert_eq!(reads.load(Ordering::Relaxed), 10);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,14 +157,16 @@ async fn an_edit_that_an_operator_overtakes_is_judged_again_r24() {
 
         let node = &world.nodes[&leader].node;
         let replica = node.cluster.replica().unwrap();
-        let octez_node = "127.0.0.1:1".parse().unwrap();
-        let look_back = LookBack::new(node.cluster.clone(), octez_node, Times::default());
-        let attempt = Attempt::default();
-        look_back.examine(replica, hash, None, &attempt);
-        look_back.lookups.lock().record(level(99), &[hash].into());
+        let chain = FixedChain {
+            attesters: [hash].into(),
+            ..FixedChain::default()
+        };
+        let look_back = LookBack::new(node.cluster.clone(), chain, Times::default());
+        let mut attempt = Attempt::default();
+        look_back.read_gaps(replica, hash, None, &mut attempt).await;
 
         let operating = node.cluster.propose(command(hash), after(TIMEOUT));
-        let pause = || look_back.pause(replica, hash, None, &attempt);
+        let pause = || look_back.pause(replica, hash, None, &attempt, after(TIMEOUT));
         let race = async { tokio::join!(biased; operating, pause()) };
         node.process.run(Box::pin(race)).await.0.unwrap();
 
@@ -163,14 +199,13 @@ async fn a_recorded_attestation_ends_a_gap_only_once_it_is_signed_r24() {
 
     let replica = world.nodes[&leader].path.replica();
     let chain = ChainId::MAINNET;
-    let start = |gap: Option<Gap>| gap.map(|gap| gap.start.get());
-    let gap_starts = || {
+    let gaps = || {
         let state = replica.state();
         let before_block = state.gap_before_block(hash, chain, level(52));
-        (start(state.unsettled_gap(hash, chain)), start(before_block))
+        (state.unread_gaps(hash, chain), before_block.is_some())
     };
-    assert_eq!(gap_starts(), (None, Some(11)));
+    assert_eq!(gaps(), (gaps_until(&[]), true));
 
     signature(&world.sign(leader, &signer, attestation(51, 1)).await);
-    assert_eq!(gap_starts(), (Some(11), None));
+    assert_eq!(gaps(), (gaps_until(&[51]), false));
 }

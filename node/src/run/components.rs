@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use prometheus_client::metrics::gauge::Gauge;
-use rules::health::Power;
+use rules::health::{ChainAccess, Power};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::audit::AuditFile;
+use super::octez_chain::OctezChain;
 use super::power::{self, PowerGauges};
 use super::process::{catch_hangup, signal_error};
 use super::{Drain, watch_capabilities};
@@ -32,6 +33,7 @@ pub(super) struct Components {
     cluster: Cluster,
     keyring: Arc<Keyring>,
     chain_monitor: ChainMonitor,
+    head: ChainHead,
     look_back: Option<Arc<LookBack>>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) faults: Faults,
@@ -56,10 +58,16 @@ impl Components {
         faults.set_setting_error("log.level", config.log.level.clone().err());
 
         let chain_monitor = ChainMonitor::new(records);
-        let look_back = config
-            .octez_node
-            .clone()
-            .map(|node| LookBack::new(cluster.clone(), node, config.times.clone()));
+        let head = ChainHead::default();
+        let look_back = config.octez_node.clone().map(|node| {
+            let cached_head = head.clone();
+            let chain = OctezChain { node, cached_head };
+            LookBack::new(cluster.clone(), chain, config.times.clone())
+        });
+        if look_back.is_none() {
+            cluster.set_chain_access(ChainAccess::Unset);
+        }
+
         let observer = Observer::new(
             config,
             cluster.clone(),
@@ -76,6 +84,7 @@ impl Components {
             cluster: cluster.clone(),
             keyring: Arc::clone(keyring),
             chain_monitor,
+            head,
             look_back,
             metrics,
             faults,
@@ -147,7 +156,7 @@ impl Components {
         let config = &self.config;
         let cluster = &self.cluster;
         let chain_monitor = &self.chain_monitor;
-        let head = ChainHead::default();
+        let head = self.head.clone();
 
         tasks.spawn(
             "safety stop",

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{RwLock, RwLockWriteGuard};
 
-use rules::command::{Action, ApplyOutcome, Proposal};
+use rules::command::{Action, Advance, ApplyOutcome, Proposal, Record};
 use rules::state::State;
 use tezos::{ChainId, Kind, PublicKeyHash};
 
 use super::gaps::Gaps;
 use super::grant_history::GrantHistory;
+use super::snapshot_format::Contents;
 use super::state_hash::StateHash;
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
@@ -27,13 +28,12 @@ pub(super) struct Applied {
     pub(super) last: Option<LogId>,
     pub(super) membership: StoredMembership,
     pub(super) grants: BTreeMap<(PublicKeyHash, ChainId, Kind), GrantHistory>,
-    /// Unlike `grants`, this includes the entries that were replayed at startup, because the node
-    /// may have failed before it could look a gap up.
     pub(super) gaps: Gaps,
 }
 
 impl Applied {
-    pub(super) fn from_snapshot(meta: &SnapshotMeta, state: State, hash: StateHash) -> Self {
+    pub(super) fn from_snapshot(meta: &SnapshotMeta, contents: Contents) -> Self {
+        let Contents { state, hash, gaps } = contents;
         let mut applied = Self {
             state,
             hash,
@@ -41,7 +41,7 @@ impl Applied {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
             grants: BTreeMap::new(),
-            gaps: Gaps::default(),
+            gaps,
         };
         applied.restart_grant_histories();
         applied
@@ -68,22 +68,38 @@ impl Applied {
 
     /// Applies a proposal, and keeps the grant histories and the gaps up to date.
     pub(super) fn apply_proposal(&mut self, proposal: &Proposal) -> ApplyOutcome {
-        let message = if let Action::Record(record) = &proposal.action {
-            Some(&record.advance)
-        } else {
-            proposal.action.advance()
-        };
-        let Some(message) = message else {
-            return rules::apply(&mut self.state, proposal);
-        };
+        match &proposal.action {
+            Action::Advance(message)
+            | Action::AdvanceFor {
+                advance: message, ..
+            }
+            | Action::AdvanceDeterministic {
+                advance: message, ..
+            }
+            | Action::Record(Record {
+                advance: message, ..
+            }) => self.apply_message(proposal, message),
+            Action::Permit(request) => {
+                self.gaps.note_permit(request);
+                rules::apply(&mut self.state, proposal)
+            }
+            Action::Command(command) => {
+                let outcome = rules::apply(&mut self.state, proposal);
+                if let Some(key) = command.key() {
+                    self.gaps.note_command(&self.state, key);
+                }
+                outcome
+            }
+        }
+    }
 
-        let last_attestation = self
+    fn apply_message(&mut self, proposal: &Proposal, message: &Advance) -> ApplyOutcome {
+        let skipped_from = self
             .gaps
-            .last_attestation(&self.state, message.key, message.chain)
-            .cloned();
+            .skipped_from(&self.state, message.key, message.chain);
         let outcome = rules::apply(&mut self.state, proposal);
         self.gaps
-            .update(&self.state, message, &outcome, last_attestation);
+            .note_message(&self.state, message, &outcome, skipped_from);
 
         if let ApplyOutcome::Granted { .. } = outcome {
             let watermark = (message.key, message.chain, message.kind);

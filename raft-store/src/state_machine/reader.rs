@@ -11,6 +11,7 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::applied::Applied;
 use super::apply::apply_membership;
+use super::gaps::{Gaps, UnreadGaps};
 use super::grant_history::GrantHistory;
 use super::rows;
 use super::state_hash::StateHash;
@@ -97,11 +98,10 @@ impl StateRef<'_> {
         history.cloned().unwrap_or_default()
     }
 
-    /// Returns the last gap that an attestation has ended, if that happened after the snapshot that
-    /// this node loaded, and no block has settled it.
+    /// Returns the gaps that the key's next block must wait for, apart from one that it ends itself.
     #[must_use]
-    pub fn unsettled_gap(&self, key: PublicKeyHash, chain: ChainId) -> Option<Gap> {
-        self.applied.gaps.unsettled(key, chain)
+    pub fn unread_gaps(&self, key: PublicKeyHash, chain: ChainId) -> UnreadGaps {
+        self.applied.gaps.unread(key, chain)
     }
 
     /// Returns the gap that a block at `level` would end.
@@ -132,6 +132,10 @@ impl StateRef<'_> {
             .binary_search_by_key(&index, |(index, _)| *index)
             .ok()?;
         hashes.get(position).map(|(_, hash)| *hash)
+    }
+
+    pub(super) fn gaps(&self) -> &Gaps {
+        &self.applied.gaps
     }
 
     /// Returns the metadata that a snapshot of this state would have.

@@ -7,6 +7,9 @@
 //! The body is a sequence of [`codec`] frames, each preceded by its length (4). The first frame
 //! holds the ID of the last applied entry, and each of the others holds one [row](rows). This way,
 //! the codec's size limit applies to a row rather than the whole state. Integers are little-endian.
+//!
+//! The last rows hold the [`Gaps`]. They are named like the hash row, which makes versions that don't
+//! know them skip them.
 
 use std::io;
 
@@ -17,7 +20,8 @@ use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
 
 use super::StateHash;
-use super::rows::{self, damaged};
+use super::gaps::Gaps;
+use super::rows::{self, HASH_ROW, damaged};
 use crate::codec::{self, NewerFormat, SerdeForm as _, forms::Form};
 use crate::database::backend::Row;
 use crate::types::{LogId, SnapshotMeta};
@@ -26,14 +30,29 @@ const MAGIC: &[u8; 4] = b"QRSN";
 const FORMAT: u16 = 1;
 const CHECKSUM_LEN: usize = 32;
 
-/// Encodes a snapshot of `state`, which has applied everything up to `last`.
+/// What a snapshot holds.
+pub(super) struct Contents {
+    pub(super) state: State,
+    pub(super) hash: StateHash,
+    pub(super) gaps: Gaps,
+}
+
+/// Encodes a snapshot of `state`, which has applied everything up to `last` and has no unread gaps.
 pub fn write_snapshot(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
+    write(last, state, &Gaps::default())
+}
+
+pub(super) fn write(last: Option<LogId>, state: &State, gaps: &Gaps) -> io::Result<Vec<u8>> {
     #[cfg(feature = "mutants")]
     let state = &apply_mutants(state);
 
     let mut body = Vec::new();
     push_frame(&mut body, &last.to_form())?;
-    for (name, value) in rows::encode_all(state)? {
+    let mut rows = rows::encode_all(state)?;
+    for value in gaps.encode()? {
+        rows.push((HASH_ROW.to_vec(), value));
+    }
+    for (name, value) in rows {
         push_frame(&mut body, &(ByteBuf::from(name), ByteBuf::from(value)))?;
     }
 
@@ -69,8 +88,15 @@ fn apply_mutants(state: &State) -> State {
 }
 
 /// Decodes the snapshot that `meta` describes.
-pub(super) fn read(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<(State, StateHash)> {
-    rows::decode_all(&read_rows(meta, bytes)?)
+pub(super) fn read(meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<Contents> {
+    decode(&read_rows(meta, bytes)?)
+}
+
+pub(super) fn decode(rows: &[Row]) -> io::Result<Contents> {
+    let (state, hash) = rows::decode_all(rows)?;
+    let after_hash = rows.iter().filter(|(name, _)| name == HASH_ROW).skip(1);
+    let gaps = Gaps::decode(after_hash.map(|(_, value)| value.as_slice()))?;
+    Ok(Contents { state, hash, gaps })
 }
 
 /// Decodes the rows in the snapshot that `meta` describes.

@@ -57,6 +57,13 @@ pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Opt
         ));
     }
 
+    if replaces_lost_evidence(facts, key) {
+        return Some(format!(
+            "{notice}; the blocks of an earlier gap are no longer available, so Quorate is checking \
+             this pause instead"
+        ));
+    }
+
     // The chain monitor detects other signers by their preattestations.
     let is_monitored =
         facts.unmonitored_reason.is_none() && key.policy.kinds.contains(&Kind::Preattestation);
@@ -77,6 +84,15 @@ fn attested_elsewhere(facts: &Facts, key: &KeyFacts) -> Option<Level> {
         // A higher first level belongs to a later period, such as that of `key enable`.
         .find(|suspected| key.first_level <= Some(suspected.first_level))
         .map(|suspected| suspected.attested_level)
+}
+
+/// Returns whether the key's current observation period stands in for a gap that couldn't be read.
+fn replaces_lost_evidence(facts: &Facts, key: &KeyFacts) -> bool {
+    facts
+        .nodes
+        .iter()
+        .filter_map(|node| node.facts.diagnostics.lost_evidence.get(&key.hash))
+        .any(|first_level| key.first_level == Some(*first_level))
 }
 
 /// Returns when a key becomes active, if it is pending.

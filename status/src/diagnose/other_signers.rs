@@ -111,20 +111,19 @@ pub(super) fn withheld_blocks(
     let diagnosis =
         format!("Quorate is withholding blocks for {key} after a gap, because {obstacle}");
     let problem = Problem::new(Code::BlocksWithheld, Severity::Now, diagnosis).with_key(key);
+    let section = manual::section("troubleshooting", "Blocks are withheld after a gap");
     match obstacle {
         LookBackObstacle::OctezNode { .. } => problem.with_command(
             format!(
-                "Attestations are still signed, and blocks resume as soon as {leader} can read the \
-                 chain. If another signer has this key, stop it first. Check that octez-node is \
-                 running and synced, and that its access list allows the RPC for a block's \
-                 operations. Or switch to another one by running this on every node in turn, \
-                 starting with {leader}"
+                "Attestations are still signed, and blocks resume once any node with the keys can \
+                 read the chain. Check that octez-node is running and synced, and that its access \
+                 list allows the RPC for a block's operations; see {section}. Or switch to another \
+                 one by running this on {leader}"
             ),
             "quorate setup --octez-node ADDRESS",
         ),
         LookBackObstacle::OtherSigner { .. } => problem.with_fix(format!(
-            "Stop that signer now, or you could be slashed. Then see {}.",
-            manual::section("troubleshooting", "Blocks are withheld after a gap")
+            "Stop that signer now, or you could be slashed. Then see {section}."
         )),
     }
 }

@@ -27,6 +27,9 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         Some(difference) => difference.escalates = facts.unmonitored_reason.is_some(),
         None => problems.extend(chain_not_monitored(facts)),
     }
+    if let Some(problem) = keys_without_octez_node(facts) {
+        differences.insert("octez_node", problem);
+    }
     problems.extend(differences.into_values());
     problems.extend(advisory.into_values().map(|problem| Problem {
         is_advisory: true,
@@ -90,9 +93,9 @@ pub(super) fn fault_problem(facts: &Facts, fault: &Fault, names: &[&str]) -> Pro
                     "If your baker uses the same octez-node, it may have stopped too. Check that \
                      octez-node is running and synced, that octez_node in node.toml has its \
                      address, and that the node's clock is synchronized. If octez-node started \
-                     before that address existed, restart it, and see {}. While an affected node \
-                     is the leader, Quorate cannot detect other signers or missed attestations, and \
-                     withholds any block that follows a gap.",
+                     before that address existed, restart it, and see {}. While no node with the \
+                     keys can read the chain, Quorate cannot detect other signers or missed \
+                     attestations, and withholds any block that follows a gap.",
                     manual::section("install", "Octez RPC access")
                 )
             } else {
@@ -164,6 +167,36 @@ fn differences(
         problems.insert(name, problem);
     }
     problems
+}
+
+/// A node that lacks the setting never looks back, so it is more than a difference if it has keys.
+fn keys_without_octez_node(facts: &Facts) -> Option<Problem> {
+    let setting = |node: &NodeReport| {
+        let value = node.facts.diagnostics.settings.get("octez_node")?;
+        Some(!value.is_empty())
+    };
+    let names: Vec<_> = facts
+        .reachable_voters()
+        .filter(|node| setting(node) == Some(false) && !node.votes_only)
+        .map(|node| node.name.as_str())
+        .collect();
+    let is_set_elsewhere = facts
+        .reachable_voters()
+        .any(|node| setting(node) == Some(true));
+    if names.is_empty() || !is_set_elsewhere {
+        return None;
+    }
+
+    let nodes = join_with_and(&names);
+    let diagnosis = format!("The setting octez_node is missing on {nodes}, but set on other nodes");
+    let problem = Problem::new(Code::SettingsDiffer, Severity::Soon, diagnosis).with_command(
+        format!(
+            "As the leader, such a node signs a block after an outage without looking for another \
+             signer. Run this on {nodes}, one node at a time"
+        ),
+        "quorate setup --octez-node ADDRESS",
+    );
+    Some(problem)
 }
 
 fn chain_not_monitored(facts: &Facts) -> Option<Problem> {

@@ -55,6 +55,7 @@ fn whatever_will_stop_a_node_or_keeps_losing_blocks_alerts_r55() {
         "allowance of a flaky DAL node",
         "cycle without rights",
         "next key of an unknown type",
+        "only the leader has no octez-node",
     ] {
         assert_eq!(observe(60, |_| facts(name)).1, [15], "{name}");
     }
@@ -65,7 +66,6 @@ fn a_broken_safeguard_alerts_unless_it_is_back_within_15_minutes_r55() {
     for name in [
         "octez-node off",
         "octez-node without a mempool",
-        "only the leader has no octez-node",
         "count of misses blocked",
         "two bakers, one is off",
     ] {

@@ -526,6 +526,12 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         key.first_level = Some(level(HEAD + 20));
     }),
     ("paused after a gap", pause_after_gap),
+    ("paused for lost evidence", |facts| {
+        let first_level = level(HEAD + 30);
+        let key = the_key(facts);
+        key.first_level = Some(first_level);
+        facts.nodes[1].facts.diagnostics.lost_evidence = [(key.hash, first_level)].into();
+    }),
     ("paused after a gap with misses", |facts| {
         pause_after_gap(facts);
         the_key(facts).miss_streak = 50;

@@ -1,6 +1,7 @@
 //! R24: a key that attests after a long gap pauses if the chain shows that someone else used it.
 
 mod blocks;
+mod evidence;
 
 use std::fs;
 use std::ops::RangeInclusive;
@@ -22,8 +23,12 @@ const BLOCK_RPC: &str = "0";
 
 /// Returns a cluster whose last attestation was at level 100.
 async fn signing_cluster(curve: Curve) -> Playbook {
+    signing_cluster_with(curve, "").await
+}
+
+async fn signing_cluster_with(curve: Curve, settings: &str) -> Playbook {
     let playbook = Playbook {
-        bakery: Bakery::start(curve, 100, "").await,
+        bakery: Bakery::start(curve, 100, settings).await,
     };
     let bakery = &playbook.bakery;
     // With a known delegate, nothing but the look-back reads blocks.
@@ -286,10 +291,11 @@ async fn a_recovered_cluster_loses_no_level_to_its_predecessors_attestations_r24
     // A recovery refuses to start beside a recent attestation.
     playbook.bakery.chain.stub("blocks/100/operations/0", "[]");
     let new = super::recover(&mut playbook.bakery).await;
-    attest_elsewhere(&playbook, 101..=200);
+    // The predecessor stops before the end of the observation period, which is a gap.
+    attest_elsewhere(&playbook, 101..=190);
+    playbook.bakery.chain.facts().level = 200;
 
     let bakery = &playbook.bakery;
-    let blocks_read = bakery.chain.requests(BLOCK_RPC);
     for level in [201, 202] {
         bakery.chain.wait_for_requests("header", 3).await;
         bakery.wait_for_mempool_polls().await;
@@ -300,5 +306,4 @@ async fn a_recovered_cluster_loses_no_level_to_its_predecessors_attestations_r24
                 .signature();
         }
     }
-    assert_eq!(bakery.chain.requests(BLOCK_RPC), blocks_read);
 }

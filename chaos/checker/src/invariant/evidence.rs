@@ -260,6 +260,10 @@ fn mentioned_nodes(event: &Event) -> Vec<u64> {
         | Event::Answered { .. }
         | Event::Bakers { .. }
         | Event::Combined { .. }
+        | Event::AttestedElsewhere { .. }
+        | Event::EvidenceLost { .. }
+        | Event::Paused { .. }
+        | Event::ChainReadable { .. }
         | Event::OperatorAsked { .. }
         | Event::Decided { .. }
         | Event::OperatorReplied { .. }
@@ -282,6 +286,7 @@ fn mentioned_nodes(event: &Event) -> Vec<u64> {
         | Event::Refused { node, .. }
         | Event::Proved { node, .. }
         | Event::OtherSigner { node, .. }
+        | Event::WithoutOctezNode { node }
         | Event::State { node, .. } => vec![*node],
         Event::Vote {
             node, candidate, ..

@@ -4,6 +4,7 @@
 //!
 //! - A request for a higher level and round, or for a different message at the same one.
 //! - The key's policy, or any operator command for the key.
+//! - A pause that covers the level. I28 checks the reason for that pause.
 //! - With redundant bakers, another baker's lock.
 //!
 //! A 404 response is never justified for an enrolled key. It would mean that a node mistook missing
@@ -37,6 +38,8 @@ pub(super) struct Refusals<'h> {
     keys_with_redundant_bakers: BTreeSet<&'h str>,
     locks: Locks<'h>,
     keys_with_commands: BTreeSet<&'h str>,
+    /// The end of each key's last pause in the whole run.
+    paused_until: BTreeMap<&'h str, i64>,
     /// The key in each `Enroll` command, by command ID.
     enroll_commands: BTreeMap<u64, &'h str>,
     /// The line from which each key is known to be enrolled.
@@ -67,6 +70,7 @@ impl<'h> Check<'h> for Refusals<'h> {
     ) {
         match line.event {
             Event::Run { keys, .. } => {
+                self.paused_until.extend(history.pauses());
                 for key in keys {
                     self.enrolled_since.insert(&key.key, line.number);
                 }
@@ -236,7 +240,9 @@ impl<'h> Refusals<'h> {
             return false;
         }
 
-        if self.keys_with_commands.contains(key) {
+        let paused_until = self.paused_until.get(key);
+        let is_paused = paused_until.is_some_and(|end| request.level_round.level < *end);
+        if is_paused || self.keys_with_commands.contains(key) {
             return true;
         }
 

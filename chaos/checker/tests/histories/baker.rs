@@ -136,6 +136,29 @@ impl Message {
         message
     }
 
+    /// Creates a block at round 0.
+    pub(crate) fn block(level: i32) -> Self {
+        let fitness: [&[u8]; 5] = [&[2], &level.to_be_bytes(), &[], &[0xff; 4], &[0; 4]];
+        let with_length = |item: &[u8]| {
+            let length = u32::try_from(item.len()).unwrap();
+            [&length.to_be_bytes(), item].concat()
+        };
+
+        let mut bytes = vec![0x11]; // Magic byte
+        bytes.extend(CHAIN);
+        bytes.extend(level.to_be_bytes());
+        bytes.extend([1; 74]); // Protocol, predecessor, timestamp, passes and operations
+        bytes.extend(with_length(&fitness.map(with_length).concat()));
+        bytes.extend([7; 32]); // Context
+
+        Self {
+            kind: Kind::Block,
+            level: level.into(),
+            round: 0,
+            bytes,
+        }
+    }
+
     /// Creates a generic operation, for which only `bytes` is meaningful.
     pub(crate) fn operation() -> Self {
         Self {

@@ -18,6 +18,7 @@ mod figures;
 mod files;
 mod generated;
 mod healing;
+mod look_back;
 mod members;
 mod operators;
 mod partial_signatures;

@@ -1,27 +1,35 @@
 //! Wires up a node's cluster, sign path and mempool monitor, with the simulated interfaces.
 //!
-//! Unlike `quorate node`, a simulated node has no admin socket, reads no blocks, and neither
-//! exchanges nor saves its [`Records`]. End-to-end tests cover those parts.
+//! Unlike `quorate node`, a simulated node has no admin socket, reads blocks only for the look-back,
+//! and neither exchanges nor saves its [`Records`]. End-to-end tests cover those parts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use checker::history::Event;
 use node::chain_monitor::ChainMonitor;
 use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
+use node::look_back::LookBack;
 use node::ops::health::{HealthFacts, Monitor};
 use node::records::Records;
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::ChainChecks;
 use raft_store::audit::AuditSink;
+use raft_store::replica::Replica;
 use raft_store::runtime;
-use rules::health::Power;
+use rules::health::{ChainAccess, Power};
 use tokio::sync::watch;
 
 use super::{Host, Membership, RunningNode};
+use crate::sim::chain::SimOctezNode;
+use crate::sim::environment::Environment;
 use crate::sim::fault_point::SimProcess;
+use crate::sim::key_plan::KeyPlan;
 use crate::sim::mempool::SimMempool;
+use crate::sim::network::Machine;
+use crate::sim::plan::MAINNET;
 use crate::sim::recorder::HistoryRecorder;
 use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::signer::Signers;
@@ -106,8 +114,10 @@ pub(super) async fn serve_signer(
     running: RunningNode,
     keyring: Arc<Keyring>,
     signers: Arc<Signers>,
-    times: Times,
+    environment: Arc<Environment>,
+    machine: Machine,
 ) {
+    let times = environment.plan.times();
     runtime::spawn(report_capabilities(
         running.clone(),
         Arc::clone(&keyring),
@@ -131,13 +141,17 @@ pub(super) async fn serve_signer(
         }
     };
 
+    let chain = ChainChecks {
+        look_back: start_look_back(&cluster, &replica, environment, machine),
+        ..ChainChecks::default()
+    };
     let signing = Signing {
         cluster,
         keyring,
         api: SignerApi::default(),
         times,
         metrics: Arc::default(),
-        chain: ChainChecks::default(),
+        chain,
         records: Records::default(),
     };
     // Simulated bakers call the service directly, so there is no listener.
@@ -148,6 +162,45 @@ pub(super) async fn serve_signer(
         }
     };
     signing.run(replica, &drain, serve).await;
+}
+
+/// Starts the look-back, if the schedule has a chain and this machine has an octez-node.
+fn start_look_back(
+    cluster: &Cluster,
+    replica: &Replica,
+    environment: Arc<Environment>,
+    machine: Machine,
+) -> Option<Arc<LookBack>> {
+    let plan = &environment.plan;
+    if plan.theme != Theme::LookBack {
+        return None;
+    }
+    if !plan.has_octez_node(machine) {
+        cluster.set_chain_access(ChainAccess::Unset);
+        let node = replica.node_id().0;
+        environment.history.write(Event::WithoutOctezNode { node });
+        return None;
+    }
+
+    let has_unread_gap = |key| !replica.state().unread_gaps(key, MAINNET).gaps.is_empty();
+    if plan
+        .keys
+        .iter()
+        .filter_map(KeyPlan::hash)
+        .any(has_unread_gap)
+    {
+        let situation = "look-back: a node restarted with an unread gap";
+        environment.coverage.count_once(situation);
+    }
+
+    let times = plan.times();
+    let chain = SimOctezNode {
+        environment,
+        machine,
+    };
+    let look_back = LookBack::new(cluster.clone(), chain, times);
+    runtime::spawn(Arc::clone(&look_back).run());
+    Some(look_back)
 }
 
 /// Tells the cluster what this node can do. The keys of an HSM don't count while its token is

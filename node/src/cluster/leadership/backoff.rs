@@ -61,7 +61,7 @@ const fn first_wait(reason: Reason, times: &Times) -> Duration {
     match reason {
         Reason::MissingKey | Reason::Leaving | Reason::Rotation => Duration::ZERO,
         Reason::Stalled | Reason::Slow => times.deadline,
-        Reason::DifferentKeys | Reason::Healthier => times.transfer_interval,
+        Reason::DifferentKeys | Reason::Blind | Reason::Healthier => times.transfer_interval,
         // Two minutes by default.
         Reason::Trial | Reason::Faster => times.transfer_interval.saturating_mul(12),
     }

@@ -23,9 +23,9 @@
 //! **Invariant:** a transfer never gives up something that a more urgent [`Reason`] would win back.
 //! That is why leadership settles, although the next leader runs the same policy. In effect, all
 //! nodes value the same things in the same order: requested keys, not being stalled or slow, other
-//! keys, preferences, and finally small savings in latency. A `Trial` is a deliberate exception,
-//! which the backoff limits. A leader that is hung or being removed can also give up keys, because
-//! it is no successor while that lasts.
+//! keys, reading the chain, preferences, and finally small savings in latency. A `Trial` is a
+//! deliberate exception, which the backoff limits. A leader that is hung or being removed can also
+//! give up keys, because it is no successor while that lasts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +33,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rules::NodeId;
+use rules::health::ChainAccess;
 use rules::mutant::{self, Mutant};
 use tezos::PublicKeyHash;
 
@@ -92,6 +93,7 @@ pub(super) struct Decision {
 /// | `Stalled` | A write takes over 1.1 s, and a successor's disk is four times as fast |
 /// | `Slow` | A signature takes over 1.2 s, and a successor would save over 0.5 s |
 /// | `Leaving` | It is being removed, or is shutting down and a successor has the same keys and is as healthy |
+/// | `Blind` | It can't read the chain, and for 20 s a successor with the same keys has shown that it can |
 /// | `Healthier` | A successor has more keys, intact data, or a better disk, power supply or connectivity |
 /// | `Rotation` | Its turn is over (`turn_ms`) |
 /// | `Trial` | A successor's failed or slow device is due for another try |
@@ -106,6 +108,7 @@ pub(super) enum Reason {
     Stalled,
     Slow,
     Leaving,
+    Blind,
     Healthier,
     Rotation,
     /// Only a signature shows that a node works again, and only a leader signs.
@@ -121,6 +124,7 @@ impl fmt::Display for Reason {
             Self::Stalled => "this node's disk or audit file has stalled",
             Self::Slow => "this node's network or keystore is too slow",
             Self::Leaving => "this node is shutting down or being removed",
+            Self::Blind => "this node cannot read the chain, but the successor can",
             Self::Healthier => {
                 "the successor has a better keystore, disk, power supply or connectivity"
             }
@@ -185,7 +189,7 @@ impl Situation {
                 Reverse(requested),
                 !node.is_useful_leader(),
                 latency_if_slow,
-                // Most usable keys, then having a keystore, and most preferences.
+                // Most usable keys, then having a keystore, reading the chain, and most preferences.
                 node.health_rank(),
                 // Leadership would otherwise follow the requests in a second move.
                 !self.entry_nodes.contains(&id),
@@ -269,12 +273,14 @@ impl Situation {
     /// 2. Accept a *proven* successor (one that has all of our keys and isn't slow) if it has more
     ///    keys, even at the cost of preferences. It can't return leadership for those, because we
     ///    lack one of its keys and so aren't proven.
-    /// 3. Reject a successor that lacks any of our preferences.
-    /// 4. Offer an unproven successor at most a `Trial`.
-    /// 5. Any remaining successor has the same keys and at least our preferences, so a lesser
+    /// 3. If we can't read the chain, accept a proven successor that has read it since, again at the
+    ///    cost of preferences.
+    /// 4. Reject a successor that is worse at reading the chain, or lacks any of our preferences.
+    /// 5. Offer an unproven successor at most a `Trial`.
+    /// 6. Any remaining successor has the same keys and at least our preferences, so a lesser
     ///    reason is enough: `Leaving`, `Healthier`, `Rotation` or `Faster`.
     ///
-    /// Draining counts only in step 5, so a draining leader keeps signing rather than hand over to
+    /// Draining counts only in step 6, so a draining leader keeps signing rather than hand over to
     /// a worse node. That doesn't block the shutdown, which after `drain_wait` bypasses `decide`
     /// and transfers to the first of `ranked_successors`.
     fn routine_reason(&self, id: NodeId, successor: &Capabilities) -> Option<Reason> {
@@ -307,8 +313,18 @@ impl Situation {
         if is_proven && has_better_keystore {
             return Some(Reason::Healthier);
         }
-        // Giving up a preference would let `Healthier` move leadership straight back.
-        if !successor_preferences.is_superset(&own_preferences) {
+
+        let is_blind =
+            !self.own.chain_access.can_read() && !mutant::active(Mutant::BlindLeaderStays);
+        let can_look_back =
+            successor.chain_access == ChainAccess::Confirmed && !successor.is_voting_only;
+        if is_proven && is_blind && can_look_back {
+            return Some(Reason::Blind);
+        }
+        // Giving up either would let `Blind` or `Healthier` move leadership straight back.
+        if successor.chain_rank() < self.own.chain_rank()
+            || !successor_preferences.is_superset(&own_preferences)
+        {
             return None;
         }
 

@@ -6,10 +6,10 @@ mod repeats;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::NodeId;
-use rules::health::{DiskHealth, Power};
+use rules::health::{ChainAccess, DiskHealth, Power};
 
 use super::policy::Reason::{
-    DifferentKeys, Faster, Healthier, Leaving, MissingKey, Rotation, Slow, Stalled, Trial,
+    Blind, DifferentKeys, Faster, Healthier, Leaving, MissingKey, Rotation, Slow, Stalled, Trial,
 };
 use super::policy::decide;
 use super::*;
@@ -96,6 +96,12 @@ impl Situation {
 
     fn battery(self, id: u64) -> Self {
         self.node(id, |node| node.power = Power::Battery)
+    }
+
+    fn reads(self, access: [ChainAccess; 3]) -> Self {
+        (1..).zip(access).fold(self, |situation, (id, access)| {
+            situation.node(id, |node| node.chain_access = access)
+        })
     }
 
     fn draining(self, id: u64) -> Self {
@@ -257,6 +263,49 @@ fn leadership_follows_the_requested_keys_r30() {
             "nobody can sign",
             devices().holds(1, &[]).holds(2, &[]).battery(1).battery(2),
             STAY,
+        ),
+    ]);
+}
+
+#[test]
+fn a_blind_leader_steps_down_only_for_a_node_that_has_read_the_chain_since_r24() {
+    use ChainAccess::{Confirmed, Failing, Unset, Working};
+
+    let one_can_read = || healthy().reads([Failing, Failing, Confirmed]);
+    check(&[
+        ("one can read", one_can_read(), to(3, Blind)),
+        (
+            "no setting",
+            healthy().reads([Unset, Confirmed, Unset]),
+            to(2, Blind),
+        ),
+        (
+            "shared outage",
+            healthy().reads([Failing, Working, Failing]),
+            STAY,
+        ),
+        (
+            "recovered",
+            healthy().reads([Working, Confirmed, Confirmed]),
+            STAY,
+        ),
+        (
+            "before preferences",
+            one_can_read().disk(3, DiskHealth::Slow).battery(3),
+            to(3, Blind),
+        ),
+        ("no hand-back", one_can_read().battery(3).led_by(3), STAY),
+        ("after keys", one_can_read().holds(3, &[UNUSED]), STAY),
+        ("after a stalled disk", one_can_read().fsync(3, 1_200), STAY),
+        (
+            "withholding beats not looking",
+            healthy().reads([Failing, Unset, Unset]).battery(1),
+            STAY,
+        ),
+        (
+            "best successor",
+            healthy().reads([Working, Failing, Working]).holds(1, &[]),
+            to(3, MissingKey),
         ),
     ]);
 }

@@ -1,4 +1,4 @@
-use tezos::{Digest, LevelRound, Round};
+use tezos::{LevelRound, Round};
 
 use super::*;
 use crate::state::{Chains, HighWatermark, WatermarkState};
@@ -44,50 +44,35 @@ fn closed(at: u32) -> HighWatermark {
     }
 }
 
-fn gap_before(key: &EnrolledKey, kind: Kind, at: Level) -> Option<Gap> {
-    let last_attestation = key.watermarks.get(&(CHAIN, Kind::Attestation));
-    Gap::before(key, CHAIN, last_attestation, kind, at)
-}
-
-fn outage_until_400() -> Gap {
-    Gap {
-        start: level(101),
-        resumed_at: level(400),
-        ended_by: Kind::Attestation,
-        follows_own_attestation: true,
-    }
-}
-
-fn plan(key: &EnrolledKey, attested: u32) -> Option<Observation> {
-    plan_observation(key, CHAIN, outage_until_400(), level(attested), None)
+fn gap_before(key: &EnrolledKey, skipped_from: u32, at: u32) -> Option<Gap> {
+    Gap::before(key, CHAIN, level(skipped_from), level(at))
 }
 
 #[test]
-fn a_gap_is_twenty_nine_levels_that_were_neither_attested_nor_closed() {
-    for (watermark, first_after_gap, follows_own_attestation) in [
-        (None, 129, false),
-        (Some(granted(200)), 230, true),
-        (Some(closed(300)), 330, false),
+fn the_last_ten_levels_of_an_outage_or_an_observation_period_count() {
+    for (case, first_level, skipped_from, at, expected) in [
+        ("short outage", 100, 201, 229, 0..0),
+        ("shortest gap", 100, 201, 230, 220..230),
+        ("new key", 100, 0, 100, 90..100),
+        ("new key with rare rights", 100, 0, 105, 95..105),
+        ("migration without a period", 100, 100, 100, 0..0),
+        ("pause", 430, 401, 430, 420..430),
+        ("pause that was committed late", 430, 420, 430, 420..430),
+        ("first level raised a little", 430, 421, 430, 0..0),
+        ("signed as a period began", 422, 101, 400, 395..400),
+        ("signed before a period", 430, 101, 400, 0..0),
     ] {
-        let mut key = key_on(listed(100));
-        // A returning baker preattests first, which must not hide the gap.
-        key.watermarks
-            .insert((CHAIN, Kind::Preattestation), granted(first_after_gap));
-        if let Some(watermark) = watermark {
-            key.watermarks.insert((CHAIN, Kind::Attestation), watermark);
-        }
-
-        for kind in [Kind::Attestation, Kind::Block] {
-            let expected = Gap {
-                start: level(first_after_gap - 29),
-                resumed_at: level(first_after_gap),
-                ended_by: kind,
-                follows_own_attestation,
-            };
-            assert_eq!(gap_before(&key, kind, expected.resumed_at), Some(expected));
-            assert_eq!(gap_before(&key, kind, level(first_after_gap - 1)), None);
-        }
+        let gap = gap_before(&key_on(listed(first_level)), skipped_from, at);
+        let levels = gap.into_iter().flat_map(Gap::levels);
+        assert!(levels.eq(expected.map(level)), "{case}: {gap:?}");
     }
+}
+
+#[test]
+fn a_companion_key_has_no_gaps() {
+    let mut key = key_on(listed(100));
+    key.policy.role = KeyRole::Companion;
+    assert_eq!(gap_before(&key, 101, 400), None);
 }
 
 #[test]
@@ -100,41 +85,28 @@ fn only_a_block_that_was_granted_at_or_after_its_end_settles_a_gap() {
     ] {
         let mut key = key_on(listed(100));
         key.watermarks = [((CHAIN, Kind::Block), block)].into();
-        let gap = gap_before(&key, Kind::Attestation, level(400));
-        assert_eq!(gap.is_none(), is_settled, "{key:?}");
+        assert_eq!(gap_before(&key, 101, 400).is_none(), is_settled, "{key:?}");
     }
 }
 
 #[test]
-fn the_last_two_levels_of_a_gap_may_lack_their_blocks() {
-    let gap = outage_until_400();
-    let optional = gap.last_levels().filter(|at| gap.may_lack_block_for(*at));
-    assert!(optional.eq([level(398), level(399)]));
+fn the_last_two_levels_of_a_gap_may_be_pending() {
+    let gap = gap_before(&key_on(listed(100)), 101, 400).unwrap();
+    let pending = gap.levels().filter(|at| gap.may_be_pending(*at));
+    assert!(pending.eq([level(398), level(399)]));
 }
 
 #[test]
-fn a_block_starts_a_pause_only_for_a_key_that_has_attested_here() {
-    for (watermark, first_level) in [(granted(200), Some(level(430))), (closed(200), None)] {
-        let mut key = key_on(listed(100));
-        key.watermarks = [((CHAIN, Kind::Attestation), watermark)].into();
-        let gap = gap_before(&key, Kind::Block, level(400)).unwrap();
-        let observation = plan_observation(&key, CHAIN, gap, level(398), None);
-        assert_eq!(observation.map(|plan| plan.first_level), first_level);
-    }
-}
-
-#[test]
-fn the_edit_raises_one_first_level_to_thirty_above_the_highest_grant() {
+fn a_pause_raises_one_first_level_to_thirty_above_the_highest_request() {
     let mut key = key_on(listed(100));
     key.watermarks = [
         ((CHAIN, Kind::Attestation), granted(402)),
         ((CHAIN, Kind::Block), granted(403)),
-        ((CHAIN, Kind::Preattestation), closed(480)),
         ((other_chain(), Kind::Block), granted(9000)),
     ]
     .into();
 
-    let expected = Observation {
+    let expected = Pause {
         first_level: level(433),
         command: OperatorCommand::Edit {
             key: key.public_key.hash(),
@@ -145,69 +117,23 @@ fn the_edit_raises_one_first_level_to_thirty_above_the_highest_grant() {
             }),
         },
     };
-    assert_eq!(plan(&key, 399), Some(expected));
+    assert_eq!(plan_pause(&key, CHAIN, None), Some(expected));
 
-    let waiting = Some(level(440));
-    let observation = plan_observation(&key, CHAIN, outage_until_400(), level(399), waiting);
-    assert_eq!(observation.unwrap().first_level, level(470));
+    let waiting = plan_pause(&key, CHAIN, Some(level(440))).unwrap();
+    assert_eq!(waiting.first_level, level(470));
+
+    key.policy.chains = listed(900);
+    let never_lower = plan_pause(&key, CHAIN, None).unwrap();
+    assert_eq!(never_lower.first_level, level(900));
 }
 
 #[test]
-fn only_the_last_levels_of_the_gap_count_and_none_that_the_previous_signer_may_have_used() {
-    for (follows_own_attestation, first_level, expected) in [
-        (false, 100, 390..400),
-        (false, 395, 396..400),
-        (false, 400, 0..0),
-        (true, 100, 390..400),
-        (true, 400, 390..400),
-        (true, 422, 395..400),
-        (true, 430, 0..0),
-    ] {
-        let key = key_on(listed(first_level));
-        let gap = Gap {
-            follows_own_attestation,
-            ..outage_until_400()
-        };
-        let counted = (300..500).filter(|attested| {
-            plan_observation(&key, CHAIN, gap, level(*attested), None).is_some()
-        });
-        assert!(counted.eq(expected), "{gap:?} with {first_level}");
-    }
-}
+fn a_key_cannot_be_paused_if_other_chains_share_its_first_level() {
+    let mut key = key_on(Chains::Any {
+        first_level: Level::ZERO,
+    });
+    assert!(plan_pause(&key, CHAIN, Some(level(400))).is_some());
 
-#[test]
-fn a_pause_is_followed_by_another_even_if_it_was_committed_late() {
-    for last_attested in [400, 401, 405] {
-        let mut key = key_on(listed(100));
-        key.watermarks = [((CHAIN, Kind::Attestation), granted(400))].into();
-        let resumes_at = plan(&key, 399).unwrap().first_level;
-
-        key.watermarks = [((CHAIN, Kind::Attestation), granted(last_attested))].into();
-        key.policy.chains = listed(resumes_at.get());
-        assert_eq!(plan(&key, 399), None);
-
-        assert_eq!(gap_before(&key, Kind::Block, level(429)), None);
-
-        let pause = gap_before(&key, Kind::Attestation, resumes_at).unwrap();
-        let next = plan_observation(&key, CHAIN, pause, level(429), None).unwrap();
-        assert_eq!(next.first_level, level(460));
-    }
-}
-
-#[test]
-fn disabled_keys_companions_and_keys_that_other_chains_depend_on_are_left_alone() {
-    let changes: [fn(&mut EnrolledKey); 4] = [
-        |key| key.enabled = false,
-        |key| key.policy.role = KeyRole::Companion,
-        |key| key.policy.chains = Chains::Listed([(other_chain(), level(7))].into()),
-        |key| key.watermarks = [((other_chain(), Kind::Block), granted(9))].into(),
-    ];
-    for change in changes {
-        let mut key = key_on(Chains::Any {
-            first_level: Level::ZERO,
-        });
-        assert!(plan(&key, 399).is_some());
-        change(&mut key);
-        assert_eq!(plan(&key, 399), None, "{key:?}");
-    }
+    key.watermarks = [((other_chain(), Kind::Block), granted(9))].into();
+    assert_eq!(plan_pause(&key, CHAIN, Some(level(400))), None);
 }

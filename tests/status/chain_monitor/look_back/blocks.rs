@@ -33,7 +33,7 @@ fn block(bakery: &Bakery, level: u32) -> Vec<u8> {
     consensus(bakery.key.curve(), Kind::Block, CHAIN, at, 0)
 }
 
-async fn request_block(bakery: &Bakery, level: u32) -> Outcome {
+pub(super) async fn request_block(bakery: &Bakery, level: u32) -> Outcome {
     let message = block(bakery, level);
     let world = &bakery.world;
     world
@@ -42,7 +42,7 @@ async fn request_block(bakery: &Bakery, level: u32) -> Outcome {
 }
 
 /// Requests a block through a follower, and checks that Octez would neither get nor retry it.
-async fn assert_withheld(bakery: &Bakery, level: u32, reason: &str) {
+pub(super) async fn assert_withheld(bakery: &Bakery, level: u32, reason: &str) {
     let follower = bakery.world.followers().await[0];
     let request = post(&bakery.key, &block(bakery, level));
     let response = raw::exchange(bakery.world.port(follower), &request).await;
@@ -50,7 +50,7 @@ async fn assert_withheld(bakery: &Bakery, level: u32, reason: &str) {
     assert!(response.body.contains(reason), "{}", response.body);
 }
 
-fn is_withholding(status: &Status) -> bool {
+pub(super) fn is_withholding(status: &Status) -> bool {
     status
         .problems()
         .iter()
@@ -101,15 +101,11 @@ async fn a_key_that_has_never_attested_here_signs_no_block_beside_its_old_signer
     let bakery = &playbook.bakery;
     attest_elsewhere(&playbook, 100..=210);
 
-    for level in [140, 170] {
+    for level in [140, 170, 200] {
         move_head(bakery, level - 1).await;
-        assert_withheld(bakery, level, "another signer attested").await;
+        request_block(bakery, level).await.conflict();
+        wait_for_first_level(bakery, 1, level + 30).await;
     }
-
-    resume(&playbook, 170).await;
-    wait_for_first_level(bakery, 1, 200).await;
-    move_head(bakery, 199).await;
-    request_block(bakery, 200).await.conflict();
 }
 
 #[tokio::test]
@@ -212,7 +208,7 @@ async fn a_failover_does_not_resolve_the_alert_r24() {
     let new_leader = status.leader.unwrap().0;
     let status = bakery.status(new_leader, is_replaced).await;
     let name = status.node_name(status.leader.unwrap());
-    let advice = format!("as soon as {name} can read");
+    let advice = format!("running this on {name}");
     let is_its_own = |problem: &Problem| problem.fix.contains(&advice);
     assert!(status.problems().iter().any(is_its_own), "{status:#?}");
 }
@@ -271,12 +267,6 @@ async fn the_first_block_after_an_ordinary_gap_is_signed_r24() {
     request_block(bakery, 401).await.signature();
     bakery.chain.facts().fault = Fault::None;
 
-    // A snapshot import, which leaves some blocks missing and others without metadata.
-    bakery.chain.facts().oldest_block = 495;
-    set_block(bakery, 495, &json!({ "kind": "attestation" }));
-    move_head(bakery, 499).await;
-    request_block(bakery, 500).await.signature();
-
     // The smallest baker, whose leader fails between its attestation and its block.
     resume(&playbook, 550).await;
     playbook.attest_elsewhere(550, 0);
@@ -287,21 +277,26 @@ async fn the_first_block_after_an_ordinary_gap_is_signed_r24() {
 }
 
 #[tokio::test]
-async fn the_first_block_of_a_migrated_key_is_signed_although_its_old_signer_is_in_the_gap_r24() {
-    let playbook = migrated_cluster().await;
-    let bakery = &playbook.bakery;
-    let first_level = "key edit $KEY --chain $CHAIN=135";
-    playbook.succeeds(1, first_level).await;
-    attest_elsewhere(&playbook, 100..=135);
+async fn the_observation_period_of_a_new_key_is_a_gap_r24() {
+    for (old_signer_until, is_signed) in [(110, true), (125, false)] {
+        let bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+        bakery.chain.facts().has_empty_blocks = true;
+        let playbook = Playbook { bakery };
+        playbook.succeeds(1, "key enroll $KEY").await;
+        attest_elsewhere(&playbook, 100..=old_signer_until);
 
-    move_head(bakery, 139).await;
-    let blocks_read = bakery.chain.requests(BLOCK_RPC);
-    request_block(bakery, 140).await.signature();
-    assert!(bakery.chain.requests(BLOCK_RPC) > blocks_read);
+        move_head(&playbook.bakery, 130).await;
+        let outcome = request_block(&playbook.bakery, 131).await;
+        assert_eq!(
+            matches!(outcome, Outcome::Signed(_)),
+            is_signed,
+            "{outcome:?}"
+        );
+    }
 }
 
 #[tokio::test]
-async fn the_first_block_after_a_handover_reads_nothing_r24() {
+async fn the_first_block_after_a_handover_is_signed_r24() {
     let playbook = signing_cluster(Curve::Ed25519).await;
     let bakery = &playbook.bakery;
     playbook.succeeds(1, "key disable $KEY").await;
@@ -311,7 +306,6 @@ async fn the_first_block_after_a_handover_reads_nothing_r24() {
         .succeeds(1, "key enroll $KEY --watermarks $CHAIN=600")
         .await;
 
-    bakery.chain.facts().fault = Fault::Restarts;
     request_block(bakery, 612).await.signature();
 }
 
