@@ -46,6 +46,9 @@ fn every_theme_upholds_all_invariants_r19() {
 
 #[test]
 fn no_block_is_signed_beside_another_signer_or_withheld_in_vain_r24() {
+    // I28 recognizes a withheld block by its message.
+    assert!(status::WITHHELD_BLOCK_MARKER.contains(checker::history::WITHHELD_MARKER));
+
     let mut counts = Counts::default();
     for seed in 1..=6 {
         let schedule = Schedule {

@@ -10,6 +10,9 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+/// What the error message for a block says if the look-back withheld it.
+pub const WITHHELD_MARKER: &str = "this block is withheld";
+
 /// An event and the time at which it occurred.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Line {

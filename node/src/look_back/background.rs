@@ -113,7 +113,7 @@ impl LookBack {
         ChainAccess::Working
     }
 
-    async fn could_look_back(&self, replica: &Replica, previous: ChainAccess) -> bool {
+    pub(super) async fn could_look_back(&self, replica: &Replica, previous: ChainAccess) -> bool {
         // Our last poll may be older than the leader's, even if we share its octez-node.
         if !self.blocks.chain.is_current().await {
             return false;

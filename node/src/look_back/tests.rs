@@ -4,6 +4,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rules::change::look_back::Gap;
 use rules::command::OperatorCommand;
+use rules::health::ChainAccess;
 use rules::state::SignatureMode;
 use tezos::{ChainId, Curve};
 
@@ -36,6 +37,7 @@ fn gaps_until(levels: &[u32]) -> UnreadGaps {
 struct FixedChain {
     attesters: Attesters,
     reads: Arc<AtomicU32>,
+    has_just_lost_sync: bool,
 }
 
 impl Chain for FixedChain {
@@ -52,7 +54,7 @@ impl Chain for FixedChain {
     }
 
     fn is_current(&self) -> BoxFuture<'_, bool> {
-        async { true }.boxed()
+        async { !self.has_just_lost_sync }.boxed()
     }
 
     fn head(&self) -> BoxFuture<'_, Result<Level, String>> {
@@ -141,6 +143,21 @@ async fn one_block_serves_all_keys_and_counts_only_against_those_that_it_names_r
     });
     assert_eq!(outcomes, [(0, 0), (130, 0), (0, 0)]);
     assert_eq!(reads.load(Ordering::Relaxed), 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_does_not_vouch_for_its_octez_node_on_the_basis_of_an_old_poll_r24() {
+    let world = World::start(1, &[]).await;
+    let cluster = &world.nodes[&world.leader().await].node.cluster;
+    for has_just_lost_sync in [false, true] {
+        let chain = FixedChain {
+            has_just_lost_sync,
+            ..FixedChain::default()
+        };
+        let look_back = LookBack::new(cluster.clone(), chain, Times::default());
+        let trial = look_back.could_look_back(cluster.replica().unwrap(), ChainAccess::Working);
+        assert_eq!(trial.await, !has_just_lost_sync);
+    }
 }
 
 #[tokio::test(start_paused = true)]

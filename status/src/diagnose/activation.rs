@@ -59,8 +59,8 @@ pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Opt
 
     if replaces_lost_evidence(facts, key) {
         return Some(format!(
-            "{notice}; the blocks of an earlier gap are no longer available, so Quorate is checking \
-             this pause instead"
+            "{notice}; the blocks from an earlier gap are no longer available, so this pause rules \
+             out another signer instead, and ends by itself"
         ));
     }
 

@@ -117,8 +117,10 @@ pub(super) fn withheld_blocks(
             format!(
                 "Attestations are still signed, and blocks resume once any node with the keys can \
                  read the chain. Check that octez-node is running and synced, and that its access \
-                 list allows the RPC for a block's operations; see {section}. Or switch to another \
-                 one by running this on {leader}"
+                 list allows the RPC for a block's operations. If it has lost the blocks for good, \
+                 the key will pause once; see {section}. You can switch to another octez-node by \
+                 running this on {leader}, or on any other node with the keys, which then takes \
+                 over within a minute"
             ),
             "quorate setup --octez-node ADDRESS",
         ),

@@ -64,7 +64,7 @@ fn a_voting_only_node_joins_without_an_octez_node_r24() {
 }
 
 #[test]
-fn join_refuses_a_prepared_file_without_the_setting_r24() {
+fn join_refuses_a_prepared_file_with_a_keystore_but_without_the_setting_r24() {
     let site = Site::new();
     let join = set_up(&site, "10.0.0.10");
     let prepare = |filter: &str| {
@@ -80,6 +80,7 @@ fn join_refuses_a_prepared_file_without_the_setting_r24() {
     site.fails_with(2, &join, "has no `octez_node`");
     assert!(!site.path(2, "data").exists());
 
-    prepare("");
+    // A node without a keystore only votes.
+    prepare("s/^octez_node.*/keystore = []/");
     site.script(2, &join).unwrap();
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::Check;
-use crate::history::{Event, HighWatermark, Kind, SignatureMode};
+use crate::history::{Event, HighWatermark, Kind, SignatureMode, WITHHELD_MARKER};
 use crate::parsed::{ParsedHistory, ParsedLine};
 use crate::result::Invariant;
 use crate::violations::Violations;
@@ -23,7 +23,6 @@ const COUNTED_LEVELS: i64 = 10;
 /// How many levels below the first one count.
 const WATCHED_LEVELS: i64 = 27;
 const PENDING_LEVELS: i64 = 2;
-const WITHHELD_MARKER: &str = "this block is withheld";
 
 #[derive(Default)]
 pub(super) struct LookBack<'h> {
@@ -228,7 +227,11 @@ impl<'h> LookBack<'h> {
             violations.report(Invariant::I28, line, &[], text);
         }
 
-        // The same evidence must not start a second pause.
+        // The same evidence must not start a second pause, unless the baker overtook the first.
+        let [_, last_attestation] = key.last_possible;
+        if last_attestation >= Some(first_level.saturating_sub(COUNTED_LEVELS)) {
+            return;
+        }
         key.possible_gaps
             .retain(|gap| gap.levels.end >= first_level);
     }

@@ -26,6 +26,8 @@ use crate::violations::Violations;
 /// history, but a key can always advance this far in one run.
 const ALLOWED_LEVEL_JUMP: i64 = 1000;
 
+const PAUSE_LEVELS: i64 = 30;
+
 #[derive(Default)]
 pub(super) struct Refusals<'h> {
     /// The requests for consensus messages, by line.
@@ -38,8 +40,8 @@ pub(super) struct Refusals<'h> {
     keys_with_redundant_bakers: BTreeSet<&'h str>,
     locks: Locks<'h>,
     keys_with_commands: BTreeSet<&'h str>,
-    /// The end of each key's last pause in the whole run.
-    paused_until: BTreeMap<&'h str, i64>,
+    /// The key and the first level after each pause in the whole run.
+    pauses: Vec<(&'h str, i64)>,
     /// The key in each `Enroll` command, by command ID.
     enroll_commands: BTreeMap<u64, &'h str>,
     /// The line from which each key is known to be enrolled.
@@ -70,7 +72,7 @@ impl<'h> Check<'h> for Refusals<'h> {
     ) {
         match line.event {
             Event::Run { keys, .. } => {
-                self.paused_until.extend(history.pauses());
+                self.pauses.extend(history.pauses());
                 for key in keys {
                     self.enrolled_since.insert(&key.key, line.number);
                 }
@@ -240,8 +242,10 @@ impl<'h> Refusals<'h> {
             return false;
         }
 
-        let paused_until = self.paused_until.get(key);
-        let is_paused = paused_until.is_some_and(|end| request.level_round.level < *end);
+        let is_paused = self.pauses.iter().any(|&(paused, end)| {
+            let levels = end.saturating_sub(PAUSE_LEVELS)..end;
+            paused == key && levels.contains(&request.level_round.level)
+        });
         if is_paused || self.keys_with_commands.contains(key) {
             return true;
         }

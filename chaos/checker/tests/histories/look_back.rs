@@ -54,6 +54,15 @@ fn a_gap_counts_until_a_pause_replaces_it() {
 }
 
 #[test]
+fn a_pause_explains_no_refusal_outside_its_levels() {
+    let mut history = outage(145);
+    let request = history.request(&Message::attestation(149, 1));
+    history.answered(request, 409, None);
+    pause(&mut history, 180);
+    assert_violation(&history.heal_and_check(), Invariant::I14, "is refused");
+}
+
+#[test]
 fn a_leader_without_an_octez_node_is_exempt() {
     let mut history = outage(145);
     history.push(Event::WithoutOctezNode { node: 1 });

@@ -59,9 +59,10 @@ impl Backoff {
 /// The more it costs to stay, the sooner a transfer can be repeated.
 const fn first_wait(reason: Reason, times: &Times) -> Duration {
     match reason {
-        Reason::MissingKey | Reason::Leaving | Reason::Rotation => Duration::ZERO,
+        // For `Blind`, the successor has to prove itself each time, which spaces the transfers enough.
+        Reason::MissingKey | Reason::Leaving | Reason::Blind | Reason::Rotation => Duration::ZERO,
         Reason::Stalled | Reason::Slow => times.deadline,
-        Reason::DifferentKeys | Reason::Blind | Reason::Healthier => times.transfer_interval,
+        Reason::DifferentKeys | Reason::Healthier => times.transfer_interval,
         // Two minutes by default.
         Reason::Trial | Reason::Faster => times.transfer_interval.saturating_mul(12),
     }

@@ -134,22 +134,6 @@ async fn leadership_moves_to_the_node_whose_octez_node_works_r24() {
 }
 
 #[tokio::test]
-async fn a_shared_octez_node_that_falls_out_of_sync_moves_nothing_r24() {
-    let playbook = signing_cluster(Curve::Ed25519).await;
-    let bakery = &playbook.bakery;
-    for synced in [false, true, false, true] {
-        let state = json!({ "bootstrapped": synced, "sync_state": "synced" });
-        bakery.chain.stub("is_bootstrapped", state);
-        bakery.chain.wait_for_requests("is_bootstrapped", 60).await;
-    }
-
-    for node in bakery.world.cluster.nodes() {
-        let log = fs::read_to_string(node.log()).unwrap();
-        assert!(!log.contains("but the successor can"), "{log}");
-    }
-}
-
-#[tokio::test]
 async fn a_node_with_keys_but_without_the_setting_is_reported_and_does_not_stay_leader_r24() {
     let mut playbook = signing_cluster(Curve::Ed25519).await;
     let bakery = &mut playbook.bakery;
