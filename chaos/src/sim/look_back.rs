@@ -44,17 +44,21 @@ pub(super) async fn run(world: &Arc<World>, operator: Operator) {
     };
 
     script.pass_first_observation_period();
-    tokio::spawn(Arc::clone(&script.bakery).bake());
+    let bakery = Arc::clone(&script.bakery);
     tokio::select! {
+        () = bakery.bake() => {}
         () = nemesis::run(Arc::clone(world), operator) => {}
         () = script.cause_outages() => {}
     }
 
+    // The baker rests meanwhile, because a membership change counts as complete only in an idle log.
     let voters = healing::restore(world).await;
-    script.recover(&voters).await;
+    tokio::select! {
+        () = bakery.bake() => {}
+        () = script.recover(&voters) => {}
+    }
 
-    script.bakery.close();
-    let level = script.bakery.level_after_pauses();
+    let level = bakery.level_after_pauses();
     healing::must_sign(world, &voters, level).await;
 }
 

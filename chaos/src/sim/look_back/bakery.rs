@@ -35,7 +35,6 @@ struct State {
     /// The last level that the other signer attests.
     other_signer_until: u32,
     is_baking_blocks: bool,
-    is_closed: bool,
     /// Like Octez, the baker has one request at a time in progress for each key.
     busy_keys: BTreeSet<PublicKeyHash>,
     signed_blocks: u64,
@@ -56,7 +55,6 @@ impl Bakery {
             rng: SimRng::new(world.plan.seed, RngStream::Baker, 1),
             other_signer_until: 0,
             is_baking_blocks: true,
-            is_closed: false,
             busy_keys: BTreeSet::new(),
             signed_blocks: 0,
             first_levels: keys
@@ -69,21 +67,17 @@ impl Bakery {
         })
     }
 
-    /// Bakes a level at every block time until [`Self::close`].
-    pub(super) async fn bake(self: Arc<Self>) {
-        while !self.state.lock().is_closed {
+    /// Bakes a level at every block time until it is dropped.
+    pub(super) async fn bake(self: &Arc<Self>) {
+        loop {
             self.record_pauses();
             for duty in self.next_level() {
                 if self.state.lock().busy_keys.insert(duty.key) {
-                    tokio::spawn(Arc::clone(&self).perform(duty));
+                    tokio::spawn(Arc::clone(self).perform(duty));
                 }
             }
             sleep(self.world.plan.block_time).await;
         }
-    }
-
-    pub(super) fn close(&self) {
-        self.state.lock().is_closed = true;
     }
 
     /// Lets levels pass while our baker is down. That takes no time, which keeps a schedule short.
