@@ -19,6 +19,9 @@ use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
 /// The last path segment of a mempool request.
 pub(crate) const MEMPOOL_RPC: &str = "pending_operations";
 
+/// The last path segment of a request for a block's consensus operations.
+pub(crate) const BLOCK_RPC: &str = "0";
+
 /// Plans a cluster without keys that polls `chain`. `more` is appended to each `node.toml`.
 pub(crate) fn monitoring_plan(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
@@ -83,7 +86,10 @@ impl Bakery {
             .enroll(&["--chain", &format!("{CHAIN}={level}")])
             .await;
 
+        // That attestation ends a gap, which must be read before a test disturbs the mock.
+        let blocks_read = bakery.chain.requests(BLOCK_RPC);
         bakery.bake(level, &[Kind::Attestation]).await;
+        bakery.wait_for_look_back(blocks_read).await;
         bakery
             .status(1, |status| {
                 status.keys.iter().any(|key| key.missed.is_some())
@@ -194,6 +200,13 @@ impl Bakery {
     /// request proves that the previous one has been handled.
     pub(crate) async fn wait_for_mempool_polls(&self) {
         self.chain.wait_for_requests(MEMPOOL_RPC, 3).await;
+    }
+
+    /// Waits until the leader has read ten blocks beyond the first `blocks_read`, and shared the result.
+    pub(crate) async fn wait_for_look_back(&self, blocks_read: u64) {
+        let has_read = || async { self.chain.requests(BLOCK_RPC) >= blocks_read + 10 };
+        wait_for("the look-back", PATIENCE, has_read).await.unwrap();
+        self.wait_for_mempool_polls().await;
     }
 
     pub(crate) async fn restart_all(&mut self) {

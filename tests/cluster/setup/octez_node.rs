@@ -81,6 +81,6 @@ fn join_refuses_a_prepared_file_with_a_keystore_but_without_the_setting_r24() {
     assert!(!site.path(2, "data").exists());
 
     // A node without a keystore only votes.
-    prepare("s/^octez_node.*/keystore = []/");
+    prepare("s/^octez_node.*/keystore = []/; /^..keystore..$/,$d");
     site.script(2, &join).unwrap();
 }

@@ -13,13 +13,10 @@ use test_kit::wait_for;
 use tezos::{Curve, Kind, Level};
 
 use crate::support::baker::Baker;
-use crate::support::bakery::Bakery;
+use crate::support::bakery::{BLOCK_RPC, Bakery};
 use crate::support::ops_port::wait_for_metric;
 use crate::support::playbook::{APPLY, MIGRATE, Playbook};
 use crate::support::world::{CHAIN, PATIENCE, level_round, sign_with_retry};
-
-/// The last path segment of a request for a block's consensus operations.
-const BLOCK_RPC: &str = "0";
 
 /// Returns a cluster whose last attestation was at level 100.
 async fn signing_cluster(curve: Curve) -> Playbook {

@@ -79,7 +79,8 @@ impl Rotation {
         let Bakery { world, chain, .. } = &self.bakery;
         let level = chain.facts().level + 20;
         chain.facts().level = level + 1;
-        chain.facts().oldest_block = level;
+        // The look-back needs these blocks before a key's first attestation.
+        chain.facts().oldest_block = level - 9;
 
         if let Some(key) = active {
             let message = attestation(key, level_round(level, 0), 0);

@@ -83,10 +83,7 @@ async fn a_failover_after_the_blocks_of_a_clean_gap_were_pruned_costs_nothing_r2
     let bakery = &playbook.bakery;
     let blocks_read = bakery.chain.requests(BLOCK_RPC);
     resume(&playbook, 150).await;
-    while bakery.chain.requests(BLOCK_RPC) < blocks_read + 10 {
-        bakery.wait_for_mempool_polls().await;
-    }
-    bakery.wait_for_mempool_polls().await;
+    bakery.wait_for_look_back(blocks_read).await;
 
     bakery.chain.facts().oldest_block = 150;
     playbook.bakery.restart_all().await;
