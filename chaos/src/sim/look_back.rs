@@ -4,7 +4,7 @@
 //! small key. No mempool shows the other signer, so only the look-back can stop a block (I27).
 //!
 //! After the faults, the other signer stops, and one node gets a working octez-node. That must be
-//! enough for blocks to be signed again. Finally, every octez-node is pruned and the leader changes,
+//! enough for blocks to be signed again. Finally, every octez-node is pruned and the leader restarts,
 //! which must cost nothing (I28).
 
 mod bakery;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use self::bakery::Bakery;
 use super::chain::ChainView;
-use super::faults::{crashes, elections, start_fault};
+use super::faults::{crashes, start_fault};
 use super::host::Crash;
 use super::network::Machine;
 use super::operator::Operator;
@@ -206,7 +206,7 @@ impl Script {
         }
     }
 
-    /// Repairs one octez-node, and then prunes all of them and changes the leader.
+    /// Repairs one octez-node, and then prunes all of them and restarts the leader.
     async fn recover(&mut self, voters: &[Machine]) {
         self.bakery.run_other_signer_for(0);
         let mut candidates = voters.to_vec();
@@ -245,12 +245,20 @@ impl Script {
         self.declare_readable(ms(1_500));
         sleep(ms(3_000)).await;
 
-        let pruned = ChainView::PrunedBefore(self.world.chain.head().saturating_sub(12));
+        let pruned = ChainView::PrunedBefore(self.world.chain.head().saturating_sub(20));
         for machine in voters {
             self.set_view(*machine, pruned);
         }
-        elections::transfer(&self.world);
-        sleep(ms(500)).await;
+        // A mere transfer would prove less, because the old leader could take over with what it has read.
+        if let Some(leader) = self
+            .world
+            .leader()
+            .and_then(|leader| self.world.host(leader))
+        {
+            leader.crash(Crash::Kill);
+            leader.start();
+        }
+        self.world.wait_for_leader(RECOVERY_LIMIT).await;
         self.bakery.set_baking_blocks(true);
         self.expect_blocks_after(ms(500)).await;
     }
