@@ -140,7 +140,9 @@ async fn a_node_with_keys_but_without_the_setting_is_reported_and_does_not_stay_
 
     let is_reported = |status: &Status| {
         let problems = status.problems();
-        let difference = problems.iter().find(|it| it.code == Code::SettingsDiffer);
+        let difference = problems
+            .iter()
+            .find(|problem| problem.code == Code::SettingsDiffer);
         difference.is_some_and(|problem| problem.severity == Severity::Soon)
     };
     bakery.status(1, is_reported).await;
