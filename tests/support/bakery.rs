@@ -1,6 +1,8 @@
 //! The fixture for chain monitor tests: a cluster with one key, a mock octez-node, and a copy of
 //! the secret key for playing a second signer.
 
+use std::path::PathBuf;
+
 use cli::dev::config::Plan;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
@@ -14,7 +16,7 @@ use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use crate::support::raw;
-use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
+use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan, quorate};
 
 /// The last path segment of a mempool request.
 pub(crate) const MEMPOOL_RPC: &str = "pending_operations";
@@ -60,9 +62,22 @@ impl Bakery {
     /// Starts a cluster whose chain monitor runs 50 times faster than usual, so a minute takes 1.2
     /// seconds. `$URL` in `settings` stands for the mock's URL.
     pub(crate) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
+        Self::start_with(quorate().into(), curve, level, settings).await
+    }
+
+    /// Like [`Self::start`], but the nodes run `program`.
+    pub(crate) async fn start_with(
+        program: PathBuf,
+        curve: Curve,
+        level: u32,
+        settings: &str,
+    ) -> Self {
         let chain = MockOctezNode::start(CHAIN, level);
         let secrets = [SecretKey::generate(curve).unwrap()];
-        let plan = monitoring_plan(&chain, 100, &settings.replace("$URL", &chain.url));
+        let plan = Plan {
+            program,
+            ..monitoring_plan(&chain, 100, &settings.replace("$URL", &chain.url))
+        };
         let world = World::create(plan, |node| store_keys(node, &secrets)).await;
 
         let [secret] = secrets;

@@ -9,7 +9,7 @@ use openraft::LogIdOptionExt as _;
 use rules::mutant::{self, Mutant};
 
 use super::backend::Database;
-use super::rows::{self, APPLIED, COMMITTED, ColumnFamilyId, PURGED, VOTE};
+use super::rows::{self, APPLIED, COMMITTED, ColumnFamilyId, FIRST_WITH_GAPS, PURGED, VOTE};
 use super::{DurableExtent, StoreError};
 use crate::types::{LogId, Vote, display_or_none};
 
@@ -21,6 +21,7 @@ pub(crate) struct Inventory {
     /// The last entry in the log, or the last purged entry if the log is empty.
     pub(super) last: Option<LogId>,
     pub(super) committed: Option<LogId>,
+    pub(super) first_with_gaps: Option<LogId>,
     /// The last applied entry, if the database still holds the state of a version up to 0.4.0.
     legacy_applied: Option<LogId>,
     /// The sequence number of the last write. Only RocksDB reports one.
@@ -60,6 +61,7 @@ impl Inventory {
             vote: database.decode_row(ColumnFamilyId::Meta, VOTE)?,
             purged: database.decode_row(ColumnFamilyId::Meta, PURGED)?,
             committed: database.decode_row(ColumnFamilyId::Meta, COMMITTED)?,
+            first_with_gaps: database.decode_row(ColumnFamilyId::Meta, FIRST_WITH_GAPS)?,
             legacy_applied: database.decode_row(ColumnFamilyId::State, APPLIED)?,
             ..Self::default()
         };

@@ -32,8 +32,8 @@ use super::check::Inventory;
 use super::entry_cache::EntryCache;
 use super::progress::{Effect, Waiter};
 use super::rows::{
-    self, APPLIED, Batch, COMMITTED, ColumnFamilyId, MEMBERSHIP, PURGED, STATE_ROW_END,
-    STATE_ROW_PREFIX, VOTE,
+    self, APPLIED, Batch, COMMITTED, ColumnFamilyId, FIRST_WITH_GAPS, MEMBERSHIP, PURGED,
+    STATE_ROW_END, STATE_ROW_PREFIX, VOTE,
 };
 use super::{DurableExtent, StoreError, TornTail};
 use crate::audit::{AuditedEntry, Auditor};
@@ -71,6 +71,8 @@ struct Bounds {
     first_row: u64,
     /// The value that was last written to the [`COMMITTED`] row.
     written_committed: Option<LogId>,
+    /// The value of the [`FIRST_WITH_GAPS`] row.
+    first_with_gaps: Option<LogId>,
     entry_cache: EntryCache,
 }
 
@@ -85,6 +87,16 @@ impl Bounds {
         }
         Ok(())
     }
+
+    /// Adds `id` to `batch` if it is the first entry that we append. Since they share a batch, a crash
+    /// can't make one of our entries look inherited.
+    fn put_first_with_gaps(&mut self, batch: &mut Batch, id: LogId) -> io::Result<()> {
+        if self.first_with_gaps.is_none() {
+            batch.put_form(ColumnFamilyId::Meta, FIRST_WITH_GAPS, &id)?;
+            self.first_with_gaps = Some(id);
+        }
+        Ok(())
+    }
 }
 
 impl Log {
@@ -96,6 +108,7 @@ impl Log {
             last_queued: inventory.last,
             first_row: inventory.first_row,
             written_committed: inventory.committed,
+            first_with_gaps: inventory.first_with_gaps,
             entry_cache: EntryCache::default(),
         };
         Self {
@@ -201,6 +214,13 @@ impl Log {
     /// Returns what the database contained when it was opened.
     pub(crate) fn initial_extent(&self) -> DurableExtent {
         self.inventory.extent()
+    }
+
+    /// Returns whether a stored entry was inherited from a version up to 0.13.0, which kept no
+    /// record of gaps.
+    pub(crate) fn is_inherited(&self, id: LogId) -> bool {
+        let first_with_gaps = self.bounds.lock().first_with_gaps;
+        first_with_gaps.is_none_or(|first| id < first)
     }
 
     /// Returns the ID of the stored entry at `index`, unless it was already purged at startup.
@@ -420,6 +440,7 @@ impl RaftLogStorage<Types> for Log {
             bounds.put_committed(&mut batch, extent.committed)?;
             bounds.last_queued = bounds.last_queued.max(last);
             for (entry, bytes) in to_cache {
+                bounds.put_first_with_gaps(&mut batch, entry.log_id)?;
                 bounds.entry_cache.push(entry, bytes);
             }
             bounds.entry_cache.evict(extent.last.index());

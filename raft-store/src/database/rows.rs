@@ -12,7 +12,7 @@ use crate::types::Entry;
 /// A column family. RocksDB also needs `default`, which is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ColumnFamilyId {
-    /// The vote, the last purged entry and the last committed one.
+    /// The vote, and the IDs of a few notable entries.
     Meta,
     /// Log entries, keyed by their index in big-endian so that they sort numerically.
     Log,
@@ -37,6 +37,8 @@ impl ColumnFamilyId {
 pub(crate) const VOTE: &[u8] = b"vote";
 pub(crate) const PURGED: &[u8] = b"purged";
 pub(super) const COMMITTED: &[u8] = b"committed";
+/// The first entry that a version after 0.13.0 has appended here. Earlier versions ignore this row.
+pub(super) const FIRST_WITH_GAPS: &[u8] = b"first with gaps";
 
 // The keys in `ColumnFamilyId::State`.
 pub(super) const APPLIED: &[u8] = b"applied";

@@ -2,6 +2,7 @@
 //!
 //! Every node derives this from the log, and snapshots carry it along. A gap is forgotten only when
 //! an entry marks it as clean, a block settles it, or an observation period is about to replace it.
+//! The record begins where the history that 0.13.0 stored on this node ends.
 //!
 //! **Invariant:** the signing rules never read any of this, and the state hash doesn't cover it.
 //! That is why versions with and without it can share a cluster.
@@ -160,6 +161,12 @@ impl Gaps {
             if period.is_some() {
                 record.unread = UnreadGaps::default();
             }
+        }
+    }
+
+    pub(super) fn forget_unread(&mut self) {
+        for record in self.0.values_mut().flat_map(BTreeMap::values_mut) {
+            record.unread = UnreadGaps::default();
         }
     }
 

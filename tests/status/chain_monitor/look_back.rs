@@ -24,9 +24,11 @@ async fn signing_cluster(curve: Curve) -> Playbook {
 }
 
 async fn signing_cluster_with(curve: Curve, settings: &str) -> Playbook {
-    let playbook = Playbook {
-        bakery: Bakery::start(curve, 100, settings).await,
-    };
+    take_over(Bakery::start(curve, 100, settings).await).await
+}
+
+async fn take_over(bakery: Bakery) -> Playbook {
+    let playbook = Playbook { bakery };
     let bakery = &playbook.bakery;
     // With a known delegate, nothing but the look-back reads blocks.
     bakery.chain.facts().baker = Some((bakery.key.hash(), bakery.key.hash()));

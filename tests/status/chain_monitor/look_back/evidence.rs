@@ -11,7 +11,7 @@ use tezos::{Curve, Kind};
 use super::blocks::{assert_withheld, is_withholding, request_block};
 use super::{
     BLOCK_RPC, attest_elsewhere, move_head, resume, set_block, signing_cluster,
-    signing_cluster_with, wait_for_first_level,
+    signing_cluster_with, take_over, wait_for_first_level,
 };
 use crate::support::bakery::Bakery;
 use crate::support::builds::previous_release;
@@ -75,6 +75,29 @@ async fn the_previous_release_opens_and_installs_a_snapshot_with_gaps_r34() {
     // The two nodes that can't see the gap now form the quorum.
     shut_down(&mut bakery.world, 1).await;
     bakery.bake(152, &[Kind::Attestation]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the previous release"]
+async fn an_upgrade_does_not_read_the_gaps_that_the_previous_release_stored_r34() {
+    let bakery = Bakery::start_with(previous_release(), Curve::Ed25519, 100, "").await;
+    let mut playbook = take_over(bakery).await;
+    resume(&playbook, 150).await;
+    playbook.bakery.bake(151, &[Kind::Attestation]).await;
+    move_head(&playbook.bakery, 165).await;
+    playbook.bakery.chain.facts().oldest_block = 150;
+
+    for id in 1..=3 {
+        restart(&mut playbook.bakery.world, id, quorate().as_ref()).await;
+    }
+    playbook.bakery.restart_all().await;
+    request_block(&playbook.bakery, 166).await.signature();
+
+    // A gap that ends after the upgrade counts, even after another restart.
+    playbook.bakery.chain.facts().unstubbed_status = Some(403);
+    resume(&playbook, 200).await;
+    playbook.bakery.restart_all().await;
+    assert_withheld(&playbook.bakery, 201, "403").await;
 }
 
 #[tokio::test]
