@@ -1,6 +1,6 @@
 //! The chain monitor, which detects other signers and counts signed and missed levels.
 //!
-//! Only the leader polls octez-node. It writes its findings and tallies to the shared [`Records`],
+//! Only the leader polls octez-node. It writes its proofs and tallies to the shared [`Records`],
 //! so every node can display them and the next leader can continue from them.
 //!
 //! **Invariant:** nothing here authorizes a signature. Disabling a key and closing a level require a
@@ -8,19 +8,21 @@
 //! competing cluster's announcement.
 
 mod activity;
-mod bakers;
 mod blocks;
 mod counting;
+mod cycle_end;
 mod dal;
-mod inactive;
+mod departures;
 mod metrics;
 mod miss_log;
 mod misses;
 mod nonces;
+mod owners;
 mod participation;
 mod poll;
-mod rewards;
+mod readings;
 mod rule;
+mod signatures;
 mod stall;
 mod stopping;
 mod watching;

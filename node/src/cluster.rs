@@ -41,6 +41,7 @@ use raft_store::replica::Replica;
 use rules::NodeId;
 use rules::health::ChainAccess;
 use rules::state::{KeyRole, State};
+use status::NodeDiagnostics;
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -254,6 +255,11 @@ impl Cluster {
     /// Updates the extensions that all later hellos carry.
     pub(crate) fn update_hello_extensions(&self, update: impl FnOnce(&mut Extensions)) {
         self.0.gossip.update_extensions(update);
+    }
+
+    /// Returns the diagnostics that this node's hellos carry.
+    pub(crate) fn own_diagnostics(&self) -> Option<NodeDiagnostics> {
+        self.0.gossip.diagnostics()
     }
 
     /// Returns a new group for tasks that the node can't work without. A panic in one of them is a

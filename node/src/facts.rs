@@ -4,6 +4,7 @@
 //! node's *capabilities* are its usable keys and its health, and *old nodes* are the members of a
 //! lost cluster.
 
+mod bakers;
 mod clocks;
 mod diagnostics;
 mod file_check;
@@ -29,6 +30,7 @@ use rules::state::NodeStatus;
 use status::{Facts, KeyFacts, NodeFacts, NodeReport, Role, Status, Topic};
 use tezos::{PublicKeyHash, SplitNumber};
 
+use self::bakers::Monitored;
 pub(crate) use self::clocks::leader_clock;
 pub use self::host_report::HostReport;
 pub(crate) use self::keys::granted_watermarks;
@@ -140,7 +142,10 @@ impl Observer {
         let joining = matches!(identity.cluster(), ClusterState::Joining(_));
 
         // The leader wrote the keys' timestamps, so measure their ages on its clock.
-        let enrolled = self.enrolled_keys(leader_clock(&view).as_secs());
+        let now_s = leader_clock(&view).as_secs();
+        let tallies = self.records.tallies();
+        let enrolled = self.enrolled_keys(&tallies, now_s);
+        let monitored = Monitored::new(&tallies, times, now_s);
         let enabled: Vec<_> = enrolled
             .values()
             .filter(|key| key.enabled)
@@ -198,6 +203,8 @@ impl Observer {
             is_connecting,
             shared_keys: threshold_keys,
             faults: self.own_faults(),
+            chain: monitored.as_ref().map(Monitored::chain_facts),
+            bakers: monitored.map_or_default(|monitored| monitored.bakers_of(&enrolled)),
             enrolled,
             lasting,
             contradicting_nodes: self.records.contradicting_nodes(),

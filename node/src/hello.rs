@@ -11,7 +11,7 @@ pub mod announcement;
 pub(crate) mod baseline;
 mod delta;
 mod payloads;
-pub(crate) mod tally;
+pub(crate) mod tallies;
 #[cfg(test)]
 mod tests;
 
@@ -28,9 +28,10 @@ use tezos::PublicKeyHash;
 use tezos::sanitize::single_line;
 
 pub(crate) use self::payloads::{
-    BakerReadiness, ChainMonitorReport, Latency, SharedRecords, SignatureRecord, SigningHistory,
+    KeyAssignment, Latency, RecordsReport, SharedRecords, SignatureRecord, SigningHistory,
     VerifiedAnnouncement,
 };
+use self::tallies::Tallies;
 use crate::input::parse_untrusted_json;
 use crate::keys::device::FailedAttempt;
 use crate::keys::share::HeldSharesByKey;
@@ -44,7 +45,7 @@ const BATCH_SIZE: usize = 32;
 pub(crate) enum Tag {
     /// The node's diagnostics.
     Note = 0,
-    ChainMonitor = 1,
+    Records = 1,
     TrustedBoots = 2,
     Shares = 3,
     Padding = 4,
@@ -57,6 +58,7 @@ pub(crate) enum Tag {
     TrialKeys = 11,
     DeterministicKeys = 12,
     ChainAccess = 16,
+    Tallies = 17,
 }
 
 /// Empty extensions that we send but don't read. Without them, version 0.12.0 would send us
@@ -75,8 +77,8 @@ impl From<Tag> for u8 {
 pub(crate) struct Extensions {
     /// Diagnostics that only the sender knows.
     pub(crate) diagnostics: Option<NodeDiagnostics>,
-    /// The state of the sender's chain monitor.
-    pub(crate) chain_monitor: Option<ChainMonitorReport>,
+    /// A batch of the records that the nodes share outside the log.
+    pub(crate) records: Option<RecordsReport>,
     /// The boot (run of the process) that the sender trusts for each node.
     pub(crate) trusted_boots: BTreeMap<NodeId, Boot>,
     /// The sender's shares of threshold keys.
@@ -100,6 +102,8 @@ pub(crate) struct Extensions {
     pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
     /// Whether the sender could do the look-back as the leader.
     pub(crate) chain_access: ChainAccess,
+    /// A batch of the chain monitor's tallies. Only version 0.13.0 sends none.
+    pub(crate) tallies: Option<Tallies>,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -119,8 +123,8 @@ impl Extensions {
         if let Some(diagnostics) = &self.diagnostics {
             put(Tag::Note, serde_json::to_vec(diagnostics).ok());
         }
-        if let Some(report) = &self.chain_monitor {
-            put(Tag::ChainMonitor, serde_json::to_vec(report).ok());
+        if let Some(report) = &self.records {
+            put(Tag::Records, serde_json::to_vec(report).ok());
         }
         // This is sent even if it's empty, because version 0.12.0 takes its absence for full trust.
         put(Tag::TrustedBoots, codec::encode(&self.trusted_boots).ok());
@@ -159,6 +163,9 @@ impl Extensions {
         if self.chain_access != ChainAccess::default() {
             put(Tag::ChainAccess, codec::encode(&self.chain_access).ok());
         }
+        // This is sent even before there are any, because its absence makes followers drop theirs.
+        let tallies = self.tallies.clone().unwrap_or_default();
+        put(Tag::Tallies, serde_json::to_vec(&tallies).ok());
 
         encoded
     }
@@ -172,7 +179,7 @@ impl Extensions {
         };
         let extensions = Self {
             diagnostics: reader.read(Tag::Note, parse_untrusted_json),
-            chain_monitor: reader.read(Tag::ChainMonitor, parse_untrusted_json),
+            records: reader.read(Tag::Records, parse_untrusted_json),
             trusted_boots: reader
                 .read(Tag::TrustedBoots, codec::decode)
                 .unwrap_or_default(),
@@ -196,6 +203,7 @@ impl Extensions {
             chain_access: reader
                 .read(Tag::ChainAccess, codec::decode)
                 .unwrap_or_default(),
+            tallies: reader.read(Tag::Tallies, parse_untrusted_json),
         };
         (extensions, reader.errors)
     }
@@ -213,6 +221,16 @@ pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(
     let count = records.len().min(BATCH_SIZE);
     let first = round.wrapping_mul(count).checked_rem(records.len());
     records.cycle().skip(first.unwrap_or(0)).take(count)
+}
+
+/// Returns the [batch](rotating_batch) of a map's entries for the given round.
+pub(crate) fn batch_of<T: Clone>(
+    records: &BTreeMap<PublicKeyHash, T>,
+    round: usize,
+) -> BTreeMap<PublicKeyHash, T> {
+    rotating_batch(records.iter(), round)
+        .map(|(key, record)| (*key, record.clone()))
+        .collect()
 }
 
 /// Adds `length` bytes that the receiver ignores.

@@ -1,14 +1,15 @@
 //! The records that the nodes share outside the Raft log.
 //!
-//! There are up to four per key: a [stop record](StopRecord), a tally, a
-//! baker host's report and a *finding*, which is proof of another
-//! signer. A further one lists the nodes whose history contradicts the cluster's.
+//! There are up to three per key: a [stop record](StopRecord), proof of another signer, and an
+//! *assignment*, which names the key's baker and says whether its host is ready. A further one lists the
+//! nodes whose history contradicts the cluster's. The chain monitor's [tallies](Tallies) travel with them.
 //!
 //! Any node can add a record. `RecordExchange` spreads it through status messages, and saves
 //! everything but the tallies in side files.
 //!
-//! A baker host's report stays out of the log because it is unauthenticated, and losing it only
-//! brings a warning back. The baker in the same record can be set only through the admin socket.
+//! A stop record stays out of the log because it must outlive a cluster's loss of history. A baker host's
+//! report does so because it is unauthenticated, and losing it only brings a warning back. The baker in
+//! the same record can be set only through the admin socket.
 
 mod exchange;
 mod files;
@@ -27,7 +28,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::exchange::RecordExchange;
 use crate::hello::SharedRecords;
-use crate::hello::tally::Tally;
+use crate::hello::tallies::Tallies;
 
 /// This node's copy of the records. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +39,8 @@ pub struct Records {
 #[derive(Debug, Default)]
 struct Shared {
     records: Mutex<SharedRecords>,
-    new_finding: Notify,
+    tallies: Mutex<Tallies>,
+    new_proof: Notify,
 }
 
 impl Records {
@@ -79,7 +81,7 @@ impl Records {
     /// Records a baker host's report on whether its baker can use an enrolled key.
     pub(crate) fn note_readiness(&self, key: PublicKeyHash, is_ready: bool) {
         let mut records = self.shared.records.lock();
-        let report = records.readiness.entry(key).or_default();
+        let report = records.assignments.entry(key).or_default();
         if report.is_ready != is_ready {
             report.version = report.version.saturating_add(1);
             report.is_ready = is_ready;
@@ -89,49 +91,50 @@ impl Records {
     /// Records which baker a key is meant for.
     pub(crate) fn note_baker(&self, key: PublicKeyHash, baker: PublicKeyHash) {
         let mut records = self.shared.records.lock();
-        let record = records.readiness.entry(key).or_default();
+        let record = records.assignments.entry(key).or_default();
         record.version = record.version.saturating_add(1);
         record.baker = Some(baker);
     }
 
     /// Waits until this node has found another signer.
-    async fn wait_for_finding(&self) {
-        self.shared.new_finding.notified().await;
+    async fn wait_for_proof(&self) {
+        self.shared.new_proof.notified().await;
     }
 
     /// Records proof of another signer, which raises an alarm.
-    pub(crate) fn add_finding(&self, key: PublicKeyHash, mut proof: OtherSignerProof) {
+    pub(crate) fn add_proof(&self, key: PublicKeyHash, mut proof: OtherSignerProof) {
         if let Some(record) = self.shared.records.lock().stops.get(&key) {
             proof.generation = record.new_alarm_generation(proof.generation);
         }
 
         self.merge(SharedRecords {
-            findings: [(key, proof)].into(),
+            proofs: [(key, proof)].into(),
             ..SharedRecords::default()
         });
-        self.shared.new_finding.notify_one();
+        self.shared.new_proof.notify_one();
     }
 
-    pub(crate) fn findings(&self) -> BTreeMap<PublicKeyHash, OtherSignerProof> {
-        self.shared.records.lock().findings.clone()
+    pub(crate) fn proofs(&self) -> BTreeMap<PublicKeyHash, OtherSignerProof> {
+        self.shared.records.lock().proofs.clone()
     }
 
-    pub(crate) fn tally(&self, key: PublicKeyHash) -> Option<Tally> {
-        self.shared.records.lock().tallies.get(&key).cloned()
+    /// Returns the baker that a command has named for each key.
+    pub(crate) fn named_bakers(&self) -> BTreeMap<PublicKeyHash, PublicKeyHash> {
+        let records = self.shared.records.lock();
+        let assignments = records.assignments.iter();
+        assignments
+            .filter_map(|(key, assignment)| Some((*key, assignment.baker?)))
+            .collect()
     }
 
-    /// Stores the next version of a tally, unless a newer copy has arrived from a peer since the
-    /// caller read it.
-    pub(crate) fn update_tally(&self, key: PublicKeyHash, mut tally: Tally) {
-        tally.version = tally.version.saturating_add(1);
+    /// Returns a copy of the tallies.
+    pub(crate) fn tallies(&self) -> Tallies {
+        self.shared.tallies.lock().clone()
+    }
 
-        let tallies = &mut self.shared.records.lock().tallies;
-        if tallies
-            .get(&key)
-            .is_none_or(|current| current.version <= tally.version)
-        {
-            tallies.insert(key, tally);
-        }
+    /// Stores the leader's changes to such a copy.
+    pub(crate) fn revise_tallies(&self, edited: Tallies) {
+        self.shared.tallies.lock().revise(edited);
     }
 
     /// Adopts any newer records.
@@ -143,40 +146,31 @@ impl Records {
             own.stops.entry(key).or_default().merge(record);
         }
 
-        for (key, proof) in other.findings {
+        for (key, proof) in other.proofs {
             let record = own.stops.entry(key).or_default();
             record.note_other_signer(proof.generation, proof.chain, proof.sighting());
 
-            let known = own.findings.get(&key);
+            let known = own.proofs.get(&key);
             if known.is_none_or(|known| known.generation < proof.generation) {
-                own.findings.insert(key, proof);
+                own.proofs.insert(key, proof);
             }
         }
 
-        for (key, report) in other.readiness {
-            own.readiness.entry(key).or_default().merge(report);
-        }
-
-        for (key, tally) in other.tallies {
-            let known = own.tallies.get(&key);
-            if known.is_none_or(|known| known.version < tally.version) {
-                own.tallies.insert(key, tally);
-            }
+        for (key, report) in other.assignments {
+            own.assignments.entry(key).or_default().merge(report);
         }
     }
 
-    /// Clears the alarms of keys that have been enabled again, and drops the findings whose alarm
+    /// Clears the alarms of keys that have been enabled again, and drops the proofs whose alarm
     /// is over.
-    pub(crate) fn expire_findings(&self, state: &State) {
-        let SharedRecords {
-            findings, stops, ..
-        } = &mut *self.shared.records.lock();
+    pub(crate) fn expire_proofs(&self, state: &State) {
+        let SharedRecords { proofs, stops, .. } = &mut *self.shared.records.lock();
         for (hash, record) in stops.iter_mut() {
             // A node that is behind may not know the key yet.
             if let Some(key) = state.keys.get(hash) {
                 record.note_if_enabled(key);
             }
         }
-        findings.retain(|hash, _| stops.get(hash).is_some_and(StopRecord::has_alarm));
+        proofs.retain(|hash, _| stops.get(hash).is_some_and(StopRecord::has_alarm));
     }
 }

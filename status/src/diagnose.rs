@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 
 use tezos::PublicKeyHash;
 
-pub(crate) use self::activation::{activation, activation_notice};
+pub(crate) use self::activation::activation_notice;
 pub(crate) use self::balancers::load_balancers;
 pub use self::delegate::{diagnose_registered_keys, voting_command};
 pub use self::nodes::unknown_members_fix;
@@ -56,8 +56,7 @@ pub(crate) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     }
 
     let mut problems: Vec<_> = facts
-        .enrolled
-        .values()
+        .all_keys()
         .filter_map(|key| other_signers::diagnose(facts, key))
         .collect();
     let explained: BTreeSet<_> = problems.iter().filter_map(|problem| problem.key).collect();

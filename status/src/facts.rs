@@ -4,6 +4,8 @@
 //! serde doesn't skip, so their serialized names can't be changed or removed.
 
 mod allowance;
+mod baker;
+mod chain;
 mod dal;
 mod key;
 mod misses;
@@ -22,11 +24,15 @@ pub use self::allowance::{
     Allowance, Allowances, AttestationSlots, CycleReadings, CycleRewards, LowBakingPower,
     SeedNonces,
 };
+pub use self::baker::{Activation, BakerFacts, Delegate, DelegateKey, MissFacts};
+pub use self::chain::{ChainFacts, Cycle};
 pub use self::dal::{DalParticipation, DalSlots};
-pub use self::key::{Activation, Delegate, DelegateKey, KeyFacts};
-pub use self::misses::{BakerMisses, LostBlocks, RecentMisses};
+pub use self::key::{BakerLink, KeyFacts, KeyState};
+pub use self::misses::{LostBlocks, MissStreak, RecentMisses};
 pub use self::node::{NodeFacts, NodeReport, Role, StuckReason, UnreachableReason};
-use crate::{Attribution, Fault, OldNode, Reason, RejectionStats, RemovalReport, Rival, Topic};
+use crate::{
+    Attribution, Fault, KeyView, OldNode, Reason, RejectionStats, RemovalReport, Rival, Topic,
+};
 
 /// The block time on Mainnet, in seconds.
 pub const BLOCK_TIME_S: u64 = 6;
@@ -84,6 +90,12 @@ pub struct Facts {
     pub faults: Vec<Fault>,
     #[serde(skip)]
     pub enrolled: BTreeMap<PublicKeyHash, KeyFacts>,
+    /// The bakers that the chain monitor watches, by address.
+    #[serde(skip)]
+    pub bakers: BTreeMap<PublicKeyHash, BakerFacts>,
+    /// The monitored chain, once octez-node has responded.
+    #[serde(skip)]
+    pub chain: Option<ChainFacts>,
     /// The topics whose problems have lasted too long to be routine maintenance.
     #[serde(skip)]
     pub lasting: BTreeSet<Topic>,
@@ -219,8 +231,16 @@ impl Facts {
         self.voters().filter(|node| node.is_responsive())
     }
 
-    pub(crate) fn enabled_keys(&self) -> impl Iterator<Item = &KeyFacts> {
-        self.enrolled.values().filter(|key| key.enabled)
+    pub(crate) fn key(&self, hash: PublicKeyHash) -> Option<KeyView<'_>> {
+        Some(KeyView::new(self, self.enrolled.get(&hash)?))
+    }
+
+    pub(crate) fn all_keys(&self) -> impl Iterator<Item = KeyView<'_>> {
+        self.enrolled.values().map(|key| KeyView::new(self, key))
+    }
+
+    pub fn enabled_keys(&self) -> impl Iterator<Item = KeyView<'_>> {
+        self.all_keys().filter(|key| key.enabled)
     }
 
     /// Returns whether a reachable voter can sign with this key, or might still report that it can.

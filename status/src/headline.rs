@@ -21,7 +21,7 @@ use crate::diagnose::attestations::{
 use crate::diagnose::registration::is_unregistered;
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{capitalize, duration};
-use crate::{Code, KeyFacts, Problem, Severity};
+use crate::{Code, KeyView, Problem, Severity};
 
 const SIGNING: &str = "Quorate is signing";
 const NOT_YET: &str = "Quorate is not signing yet";
@@ -164,7 +164,7 @@ impl fmt::Display for Headline {
 struct Evidence<'a> {
     facts: &'a IndexedFacts<'a>,
     /// The enabled keys.
-    keys: Vec<(&'a KeyFacts, Activity)>,
+    keys: Vec<(KeyView<'a>, Activity)>,
 }
 
 impl Evidence<'_> {
@@ -244,18 +244,18 @@ impl Evidence<'_> {
             && self.describe_lagging_key().is_none()
             && self.key_with(Activity::Degraded).is_some()
             && self.keys.iter().all(|(key, activity)| {
-                *activity != Activity::Degraded || has_resumed(self.facts, key)
+                *activity != Activity::Degraded || has_resumed(self.facts, *key)
             })
     }
 
     /// Reports that signing has stopped altogether, which matters more than earlier misses.
     fn silence_after_misses(&self) -> Option<Headline> {
         self.key_with(Activity::Degraded)
-            .filter(|key| is_overdue(key) && self.key_with(Activity::Signing).is_none())
+            .filter(|key| is_overdue(*key) && self.key_with(Activity::Signing).is_none())
             .and_then(silence)
     }
 
-    fn signing(&self, key: &KeyFacts, first_problem: Option<&Problem>) -> Headline {
+    fn signing(&self, key: KeyView<'_>, first_problem: Option<&Problem>) -> Headline {
         let age = duration(key.last_signature_age_s().unwrap_or_default());
         let mut reason = format!("the last signature was {age} ago");
         if self.key_with(Activity::Signing).is_none() {
@@ -277,8 +277,8 @@ impl Evidence<'_> {
         if self
             .keys
             .iter()
-            .filter(|(key, _)| key.is_expected_to_bake() && !is_unregistered(self.facts, key))
-            .any(|(key, _)| key.missed_attestations.is_none())
+            .filter(|(key, _)| key.is_expected_to_bake() && !is_unregistered(self.facts, *key))
+            .any(|(key, _)| key.misses().count.is_none())
         {
             reason.push_str(" (missed attestations cannot be checked on the chain)");
         }
@@ -291,7 +291,7 @@ impl Evidence<'_> {
             return self.describe_wait(key);
         }
 
-        let (key, _) = self.keys.iter().find(|(key, activity)| {
+        let &(key, _) = self.keys.iter().find(|(key, activity)| {
             *activity == Activity::Unconfirmed && key.attests_most_levels()
         })?;
         Some(format!(
@@ -312,7 +312,7 @@ impl Evidence<'_> {
         if let Some(reason) = self
             .keys
             .iter()
-            .find_map(|(key, _)| self.describe_wait(key))
+            .find_map(|(key, _)| self.describe_wait(*key))
         {
             return warning(NOT_YET, &reason);
         }
@@ -328,18 +328,18 @@ impl Evidence<'_> {
         )
     }
 
-    fn describe_wait(&self, key: &KeyFacts) -> Option<String> {
+    fn describe_wait(&self, key: KeyView<'_>) -> Option<String> {
         let notice = activation_notice(self.facts, key)?;
         Some(format!("{} {notice}", key.hash))
     }
 
-    fn working_key(&self) -> Option<&KeyFacts> {
+    fn working_key(&self) -> Option<KeyView<'_>> {
         self.key_with(Activity::Signing)
             .or_else(|| self.key_with(Activity::BetweenRights))
     }
 
     /// Returns the most recently used key with this activity.
-    fn key_with(&self, wanted: Activity) -> Option<&KeyFacts> {
+    fn key_with(&self, wanted: Activity) -> Option<KeyView<'_>> {
         self.keys
             .iter()
             .filter(|(_, activity)| *activity == wanted)
@@ -354,14 +354,14 @@ impl Evidence<'_> {
         let limit_s = self.facts.minutes_to_seconds(minutes).max(60);
         self.facts
             .enabled_keys()
-            .filter_map(KeyFacts::last_signature_age_s)
+            .filter_map(|key| key.last_signature_age_s())
             .min()
             .filter(|age_s| self.facts.has_leader() && *age_s < limit_s)
     }
 }
 
 /// Says how long a key has been quiet, unless it has never signed.
-fn silence(key: &KeyFacts) -> Option<Headline> {
+fn silence(key: KeyView<'_>) -> Option<Headline> {
     let age_s = key.last_signature_age_s()?;
     let reason = if !has_recent_miss_check(key) {
         "Quorate has no current data from the chain, so your baker may be missing \

@@ -11,6 +11,7 @@ mod diagnose;
 mod facts;
 mod headline;
 mod indexed_facts;
+mod key_view;
 mod labels;
 pub mod manual;
 mod migration;
@@ -31,12 +32,13 @@ pub use diagnose::{
     diagnose_registered_keys, diagnose_unused_companion, unknown_members_fix, voting_command,
 };
 pub use facts::{
-    Activation, Allowance, Allowances, AttestationSlots, BLOCK_TIME_S, BakerMisses, CycleReadings,
-    CycleRewards, DalParticipation, DalSlots, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks,
-    LowBakingPower, NodeFacts, NodeReport, RecentMisses, Role, SeedNonces, StuckReason,
-    UnreachableReason,
+    Activation, Allowance, Allowances, AttestationSlots, BLOCK_TIME_S, BakerFacts, BakerLink,
+    ChainFacts, Cycle, CycleReadings, CycleRewards, DalParticipation, DalSlots, Delegate,
+    DelegateKey, Facts, KeyFacts, KeyState, LostBlocks, LowBakingPower, MissFacts, MissStreak,
+    NodeFacts, NodeReport, RecentMisses, Role, SeedNonces, StuckReason, UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
+pub use key_view::KeyView;
 pub use labels::{Code, Reason, Severity};
 pub use migration::{KeyHistory, OwnKey, Phase};
 pub use node_diagnostics::{

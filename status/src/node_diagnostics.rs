@@ -93,6 +93,9 @@ pub struct NodeDiagnostics {
     /// Likewise for the keys with a gap that could no longer be read, and the end of each pause.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lost_evidence: BTreeMap<PublicKeyHash, Level>,
+    /// The disabled keys that the node is sure not to hold, either whole or as a share.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted_keys: BTreeSet<PublicKeyHash>,
 }
 
 /// Why the leader has [started an observation period](rules::change::look_back).

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::registration::is_unregistered;
-use crate::diagnose::{activation, activation_notice, bakers, diagnose, load_balancers};
+use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{count_noun, explain_unsupported_version};
 use crate::{
-    Activation, Allowances, Code, Facts, Headline, KeyFacts, OtherSignerProof, Problem, Reason,
-    RejectedRequest, Severity,
+    Activation, Allowances, Code, Facts, Headline, KeyFacts, KeyView, OtherSignerProof, Problem,
+    Reason, RejectedRequest, Severity,
 };
 
 /// Limits problems of one kind, which would otherwise bury the rest in a cluster with many keys.
@@ -56,8 +56,7 @@ impl Status {
             }
         }
         let keys = facts
-            .enrolled
-            .values()
+            .all_keys()
             .map(|key| KeyCycleStats::new(&indexed, key, urgent_by_key.get(&key.hash).copied()))
             .collect();
 
@@ -253,19 +252,21 @@ pub struct KeyCycleStats {
 }
 
 impl KeyCycleStats {
-    fn new(facts: &IndexedFacts<'_>, key: &KeyFacts, problem: Option<&Problem>) -> Self {
+    fn new<'a>(facts: &IndexedFacts<'a>, key: KeyView<'a>, problem: Option<&Problem>) -> Self {
         Self {
             key: key.hash,
             text: describe_key(facts, key),
             attestations: key.attestations,
-            missed: key.missed_attestations,
+            missed: key.misses().count,
             blocks: key.blocks,
             blocks_due: key.blocks_due,
-            allowance: key.allowances,
+            allowance: facts
+                .baker_shown_under(key)
+                .map_or_default(|baker| baker.allowances),
             bakers: key.last_level_by_baker.clone(),
-            denunciations: key.denunciations,
-            other_signer: reason_for_stop(key).cloned(),
-            activation: activation(facts, key),
+            denunciations: key.delegate().map_or(0, |baker| baker.denunciations),
+            other_signer: reason_for_stop(&key).cloned(),
+            activation: key.activation(),
             problem: problem.map(Problem::to_string),
         }
     }
@@ -277,8 +278,8 @@ fn reason_for_stop(key: &KeyFacts) -> Option<&OtherSignerProof> {
     (!key.enabled).then_some(proof)
 }
 
-fn describe_key(facts: &IndexedFacts<'_>, key: &KeyFacts) -> String {
-    if let Some(proof) = reason_for_stop(key) {
+fn describe_key(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> String {
+    if let Some(proof) = reason_for_stop(&key) {
         let evidence = if proof.shown_by.is_some() {
             "signature"
         } else {
@@ -294,8 +295,8 @@ fn describe_key(facts: &IndexedFacts<'_>, key: &KeyFacts) -> String {
     if !key.enabled {
         return format!("disabled; {counts}");
     }
-    // A companion key has no baker of its own, so it is described like its consensus key.
-    let unregistered = if key.baker().is_none() && facts.chain_of(key).has_key_without_baker {
+    // A companion key is only as much in doubt as its consensus key.
+    let unregistered = if key.baker().is_none() && facts.has_key_without_baker {
         "not registered, or its baker is unknown"
     } else {
         "not registered for your baker"
@@ -309,13 +310,13 @@ fn describe_key(facts: &IndexedFacts<'_>, key: &KeyFacts) -> String {
     if key.is_presumed_retired {
         return format!("presumed retired; {counts}");
     }
-    if key.delegate.is_some() && !key.is_expected_to_bake() {
+    if key.delegate().is_some() && !key.is_expected_to_bake() {
         return format!("not the baker's active key; {counts}");
     }
-    format!("{counts}{}", bakers::summary(key))
+    format!("{counts}{}", bakers::summary(&key))
 }
 
-fn describe_counts(key: &KeyFacts) -> String {
+fn describe_counts(key: KeyView<'_>) -> String {
     let at_least = if key.has_incomplete_counts {
         "at least "
     } else {
@@ -325,7 +326,7 @@ fn describe_counts(key: &KeyFacts) -> String {
         "today {at_least}{}",
         count_noun(key.attestations, "attestation")
     );
-    if let Some(missed) = key.missed_attestations {
+    if let Some(missed) = key.misses().count {
         text.push_str(&format!(", {missed} missed"));
     }
 

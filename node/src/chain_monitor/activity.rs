@@ -1,53 +1,83 @@
-//! A copy of what the replicated state says about a key, so that no lock is held during RPCs.
+//! A copy of what is known about each key, so that no lock is held during RPCs.
+
+use std::collections::BTreeMap;
 
 use raft_store::state_machine::{GrantHistory, StateRef};
 use rules::state::{EnrolledKey, KeyRole};
+use status::{BakerLink, DelegateKey};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use crate::hello::tally::Tally;
+use crate::hello::tallies::Tallies;
 
 pub(super) struct KeyActivity {
     pub(super) hash: PublicKeyHash,
-    /// Whether the key is enabled and isn't a companion key.
-    pub(super) is_expected_to_bake: bool,
+    pub(super) is_enabled: bool,
+    pub(super) is_companion: bool,
+    pub(super) baker: Option<PublicKeyHash>,
+    /// Whether the key is enabled, and is its baker's active consensus key.
+    pub(super) is_active: bool,
     pub(super) first_level: Option<Level>,
     /// Unlike `attestations`, this survives a restart.
     pub(super) last_attestation: Option<Level>,
     /// The last attested level, or the highest watermark of a key that has never attested. A baker
     /// that now only preattests therefore counts as quiet.
     pub(super) highest_level: Option<Level>,
+    /// Two figures from the key's tally.
+    pub(super) attestations_today: u32,
+    pub(super) outage_began: Option<Level>,
     pub(super) attestations: GrantHistory,
     pub(super) blocks: GrantHistory,
 }
 
 impl KeyActivity {
+    /// Returns `None` for a key without a tally.
     pub(super) fn new(
         hash: PublicKeyHash,
-        key: &EnrolledKey,
-        chain: ChainId,
         state: &StateRef<'_>,
-    ) -> Self {
+        tallies: &Tallies,
+    ) -> Option<Self> {
+        let key = state.keys.get(&hash)?;
+        let tally = tallies.keys.get(&hash)?;
+        let chain = tally.chain;
+
+        let is_companion = key.policy.role == KeyRole::Companion;
+        let is_in_use = match tally.baker {
+            Some(BakerLink::Confirmed(address)) => (tallies.bakers.get(&address))
+                .is_some_and(|baker| DelegateKey::may_be_active(&baker.keys, hash)),
+            Some(BakerLink::Intended(_)) | None => false,
+        };
         let last_attestation = last_attestation(key, chain);
-        Self {
+        Some(Self {
             hash,
-            is_expected_to_bake: key.enabled && key.policy.role != KeyRole::Companion,
+            is_enabled: key.enabled,
+            is_companion,
+            baker: tally.baker.map(BakerLink::address),
+            is_active: key.enabled && !is_companion && is_in_use,
             first_level: key.policy.chains.first_level(chain),
             last_attestation,
             highest_level: last_attestation.or_else(|| Some(key.highest_watermark(chain)?.level)),
+            attestations_today: tally.attestations.count,
+            outage_began: tally.outage_began,
             attestations: state.grant_history(hash, chain, Kind::Attestation),
             blocks: state.grant_history(hash, chain, Kind::Block),
-        }
+        })
     }
 
-    /// Returns the delegate for which this key is the active consensus key.
-    pub(super) fn active_delegate(&self, tally: &Tally) -> Option<PublicKeyHash> {
-        let is_active = tally
-            .registration
-            .as_ref()
-            .is_none_or(|registration| registration.signs_with(self.hash));
-        tally
-            .delegate_address
-            .filter(|_| self.is_expected_to_bake && is_active)
+    /// Returns the keys whose tally is about `chain`.
+    pub(super) fn all_on(chain: ChainId, state: &StateRef<'_>, tallies: &Tallies) -> Vec<Self> {
+        let on_chain = tallies.keys.iter().filter(|(_, key)| key.chain == chain);
+        on_chain
+            .filter_map(|(hash, _)| Self::new(*hash, state, tallies))
+            .collect()
+    }
+
+    pub(super) const fn is_expected_to_bake(&self) -> bool {
+        self.is_enabled && !self.is_companion
+    }
+
+    /// Returns whether the key is active, or could be because its baker is unknown.
+    pub(super) const fn may_be_active(&self) -> bool {
+        self.is_active || self.baker.is_none()
     }
 
     /// Returns whether the key was meant to skip this level, as it is during its
@@ -63,8 +93,30 @@ impl KeyActivity {
     }
 }
 
+/// Returns the bakers that are watched, each with the key under which its misses are logged. That
+/// is its active key if we have one, and never a companion.
+pub(super) fn watched_bakers<'k>(
+    keys: &'k [KeyActivity],
+    tallies: &Tallies,
+) -> BTreeMap<PublicKeyHash, &'k KeyActivity> {
+    let rank = |key: &KeyActivity| (key.is_active, key.is_enabled, key.last_attestation);
+
+    let mut bakers = BTreeMap::new();
+    for key in keys.iter().filter(|key| !key.is_companion) {
+        let Some(address) = key.baker else {
+            continue;
+        };
+        let main_key = bakers.entry(address).or_insert(key);
+        if rank(key) > rank(main_key) {
+            *main_key = key;
+        }
+    }
+    bakers.retain(|address, _| tallies.bakers.get(address).is_some_and(|it| !it.has_left));
+    bakers
+}
+
 /// A watermark without a granted message was merely closed, so it isn't an attestation.
-fn last_attestation(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
+pub(super) fn last_attestation(key: &EnrolledKey, chain: ChainId) -> Option<Level> {
     key.watermarks
         .get(&(chain, Kind::Attestation))
         .filter(|watermark| watermark.granted_digest().is_some())

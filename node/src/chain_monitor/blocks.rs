@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use tezos::{Level, Round};
+use tezos::{Level, PublicKeyHash, Round};
 
 use super::activity::KeyActivity;
 use super::miss_log::MissLog;
-use super::poll::{CycleCache, Poll};
-use crate::hello::tally::Tally;
+use super::poll::{Poll, RETRY_MINUTES};
+use crate::hello::tallies::{KeyTally, LevelCounter};
 
 /// A block is final once this many blocks follow it.
 pub(super) const FINALITY_DEPTH: u32 = 2;
@@ -22,18 +22,61 @@ const LOOKUPS_MAX: usize = 20;
 /// For how many levels a failed lookup is retried. It holds up the later ones in the meantime.
 const RETRY_LEVELS: u32 = 100;
 
+/// The levels of one cycle at which a key has the right to bake in round 0.
+#[derive(Default)]
+pub(super) struct BakingRights {
+    cycle: u32,
+    levels: Option<BTreeSet<Level>>,
+    minutes_to_retry: u32,
+}
+
+impl BakingRights {
+    pub(super) const fn levels(&self) -> Option<&BTreeSet<Level>> {
+        self.levels.as_ref()
+    }
+
+    /// Without the rights, we can't tell how many blocks were due, and `blocks_missed` is `None`.
+    pub(super) async fn refresh(
+        &mut self,
+        poll: &Poll<'_>,
+        key: PublicKeyHash,
+        tally: &mut KeyTally,
+    ) {
+        let cycle = poll.position.cycle;
+        if self.cycle != cycle {
+            *self = Self {
+                cycle,
+                ..Self::default()
+            };
+        }
+
+        self.minutes_to_retry = self.minutes_to_retry.saturating_sub(1);
+        if self.levels.is_none() && self.minutes_to_retry == 0 {
+            self.levels = poll.node.baking_rights(key, cycle).await.ok();
+            self.minutes_to_retry = RETRY_MINUTES;
+        }
+
+        if self.levels.is_none() {
+            tally.blocks_missed = None;
+        } else if tally.blocks_missed.is_none() {
+            // The rights have just become available, so recount the cycle against them.
+            tally.blocks = LevelCounter::starting_at(poll.position.cycle_start());
+            tally.blocks_missed = Some(0);
+        }
+    }
+}
+
 /// Adds the newly final blocks up to level `through` to the tally, and returns how many were lost.
 pub(super) async fn count(
     poll: &Poll<'_>,
-    tally: &mut Tally,
+    tally: &mut KeyTally,
     key: &KeyActivity,
-    cache: &CycleCache,
+    rights: Option<&BTreeSet<Level>>,
     through: u32,
     log: &mut MissLog,
 ) -> u32 {
     let head = poll.position.level.get();
     let through = through.min(head.saturating_sub(FINALITY_DEPTH));
-    let rights = cache.baking_rights.as_ref();
 
     // A level above the head came from a bogus response, and would hide every loss below it.
     tally.last_judged_block.take_if(|level| level.get() > head);
@@ -77,37 +120,33 @@ pub(super) async fn count(
         }
         tally.last_judged_block = Some(level);
 
-        let was_due = signed_round == Some(Round::ZERO) || (has_right && may_be_active(tally, key));
+        let was_due = signed_round == Some(Round::ZERO) || (has_right && key.may_be_active());
         if is_baked {
             record_success(tally);
         } else if was_due && !key.was_meant_to_skip(level) {
             record_loss(tally, level, poll.now_s);
-            log.block(tally, key, level);
+            log.block(key, level);
             lost = lost.saturating_add(1);
         }
     }
     lost
 }
 
-const fn is_uncounted(tally: &Tally, level: Level) -> bool {
+const fn is_uncounted(tally: &KeyTally, level: Level) -> bool {
     level.get() >= tally.blocks.next
 }
 
-fn is_unjudged(tally: &Tally, level: Level) -> bool {
+fn is_unjudged(tally: &KeyTally, level: Level) -> bool {
     Some(level) > tally.last_judged_block
 }
 
-fn may_be_active(tally: &Tally, key: &KeyActivity) -> bool {
-    tally.baker().is_none() || key.active_delegate(tally).is_some()
-}
-
-const fn record_success(tally: &mut Tally) {
+const fn record_success(tally: &mut KeyTally) {
     if let Some((lost, _)) = &mut tally.lost_blocks {
         lost.record_success();
     }
 }
 
-fn record_loss(tally: &mut Tally, level: Level, now_s: u64) {
+fn record_loss(tally: &mut KeyTally, level: Level, now_s: u64) {
     let (lost, found_at_s) = tally.lost_blocks.get_or_insert_default();
     lost.record_loss(level);
     *found_at_s = now_s;

@@ -1,34 +1,35 @@
-//! Reads the [DAL participation](DalParticipation) of an active key's delegate.
+//! Reads the [DAL participation](DalParticipation) of a baker that we sign for.
 
 use status::{CycleReadings, DalParticipation};
-use tezos::PublicKeyHash;
+use tezos::{Level, PublicKeyHash};
 
 use super::activity::KeyActivity;
-use crate::hello::tally::Tally;
+use super::poll::Poll;
+use crate::hello::tallies::BakerTally;
 use crate::octez_node::delegate::CyclePosition;
 use crate::octez_node::{OctezError, OctezNode};
 
 /// Adds one reading to the tally. A failed RPC adds nothing, so it can't look like a stall.
 pub(super) async fn refresh(
-    node: &OctezNode,
-    head: CyclePosition,
-    tally: &mut Tally,
+    poll: &Poll<'_>,
+    baker: PublicKeyHash,
+    tally: &mut BakerTally,
     key: &KeyActivity,
+    earliest_attestation: Option<Level>,
 ) {
-    let Some(baker) = key.active_delegate(tally) else {
-        tally.dal = None;
-        return;
-    };
+    let (node, head) = (poll.node, poll.position);
     let Ok(slots) = node.dal_slots(baker, head.level, head.cycle).await else {
         return;
     };
 
+    // A new installation may simply have no DAL node.
+    let is_established = earliest_attestation.is_some_and(|level| level.get() < head.cycle_start());
     let mut participation = match tally.dal {
         Some((known, _)) => known,
         None => match previous_cycle(node, head, baker).await {
             Ok(previous) => previous,
             // A snapshot import removes the history, and can break the DAL node at the same time.
-            Err(error) if error.status.is_some() && has_attested_in_earlier_cycle(tally, head) => {
+            Err(error) if error.status.is_some() && is_established => {
                 DalParticipation::assumed_in(head.cycle.saturating_sub(1))
             }
             // Retry at the next reading, unless this cycle shows that the baker uses the DAL.
@@ -37,24 +38,17 @@ pub(super) async fn refresh(
         },
     };
 
-    let readings = tally.cycle_readings.as_ref();
+    let readings = tally.readings.as_ref();
     let is_missing_attestations = readings.is_some_and(CycleReadings::has_just_missed_attestations);
     participation.record(slots, key.last_attestation, is_missing_attestations);
-    tally.dal = Some((participation, tally.head_at_s));
+    tally.dal = Some((participation, poll.now_s));
 
     // What a baker missed before it turned the DAL on must not raise an alert.
     if participation.uses_dal()
-        && let Some(readings) = &mut tally.cycle_readings
+        && let Some(readings) = &mut tally.readings
     {
         readings.record_dal(head.level, slots);
     }
-}
-
-/// Tells an established baker from a new installation, which may simply have no DAL node.
-fn has_attested_in_earlier_cycle(tally: &Tally, head: CyclePosition) -> bool {
-    tally
-        .earliest_attestation
-        .is_some_and(|level| level.get() < head.cycle_start())
 }
 
 /// After an outage or a key rotation, only the previous cycle may show that the baker uses the DAL.

@@ -54,6 +54,7 @@ impl Collector for ChainMonitorMetrics {
         };
 
         let records = chain_monitor.records.all();
+        let tallies = chain_monitor.records.tallies();
         let levels = ByKey::<Gauge>::default();
         let denounced = ByKey::<Gauge>::default();
         for (hash, key) in &replica.state().keys {
@@ -66,7 +67,8 @@ impl Collector for ChainMonitorMetrics {
             let level = proof.map_or(0, |proof| proof.level.get());
             levels.get_or_create(&label(*hash)).set(level.into());
 
-            let count = records.denunciations(*hash);
+            let baker = tallies.delegate_of(*hash, key);
+            let count = baker.map_or(0, |baker| baker.denunciations);
             denounced.get_or_create(&label(*hash)).set(count.into());
         }
 

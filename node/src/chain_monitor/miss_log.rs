@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use raft_store::state_machine::GrantHistory;
-use status::{Attribution, CycleRewards, RejectionStats};
+use status::{Attribution, RejectionStats};
 use tezos::{Kind, Level, PublicKeyHash};
 
 use super::activity::KeyActivity;
+use super::cycle_end::BakerTotals;
 use super::participation::Misses;
 use crate::cluster::Cluster;
-use crate::hello::tally::{Tally, TallyPeriod};
+use crate::hello::tallies::{KeyTally, TallyPeriod};
 use crate::log_limiter::LogLimiter;
 use crate::metrics::Metrics;
 
@@ -34,7 +35,7 @@ impl MissLog {
         }
     }
 
-    pub(super) fn attestations(&mut self, tally: &Tally, key: &KeyActivity, misses: &Misses) {
+    pub(super) fn attestations(&mut self, key: &KeyActivity, misses: &Misses) {
         for (count, levels) in &misses.ranges {
             if !self.budget.admit(*count, *levels.start(), *levels.end()) {
                 continue;
@@ -42,22 +43,22 @@ impl MissLog {
             tracing::warn!(
                 target: TARGET,
                 key = %key.hash,
-                baker = tally.baker().map(display),
+                baker = key.baker.map(display),
                 kind = Kind::Attestation.name(),
                 count,
                 from_level = levels.start(),
                 to_level = levels.end(),
-                key_state = Level::new(*levels.end()).map(|level| key_state(tally, key, level)),
+                key_state = Level::new(*levels.end()).map(|level| key_state(key, level)),
                 "missed levels in a range"
             );
         }
         for level in &misses.levels {
-            self.level(tally, key, Kind::Attestation, &key.attestations, *level);
+            self.level(key, Kind::Attestation, &key.attestations, *level);
         }
     }
 
-    pub(super) fn block(&mut self, tally: &Tally, key: &KeyActivity, level: Level) {
-        self.level(tally, key, Kind::Block, &key.blocks, level);
+    pub(super) fn block(&mut self, key: &KeyActivity, level: Level) {
+        self.level(key, Kind::Block, &key.blocks, level);
     }
 
     pub(super) fn unverified_block(&self, key: &KeyActivity, level: Level, error: &str) {
@@ -90,14 +91,7 @@ impl MissLog {
         }
     }
 
-    fn level(
-        &mut self,
-        tally: &Tally,
-        key: &KeyActivity,
-        kind: Kind,
-        grants: &GrantHistory,
-        level: Level,
-    ) {
+    fn level(&mut self, key: &KeyActivity, kind: Kind, grants: &GrantHistory, level: Level) {
         if !self.budget.admit(1, level.get(), level.get()) {
             return;
         }
@@ -112,11 +106,11 @@ impl MissLog {
         tracing::warn!(
             target: TARGET,
             key = %key.hash,
-            baker = tally.baker().map(display),
+            baker = key.baker.map(display),
             kind = kind.name(),
             block_level = level.get(),
             signed,
-            key_state = key_state(tally, key, level),
+            key_state = key_state(key, level),
             "missed a level"
         );
     }
@@ -145,7 +139,8 @@ impl MissLog {
 }
 
 /// Logs the counts of a period that has ended. Figures that are unknown are left out.
-pub(super) fn totals(tally: &Tally, key: PublicKeyHash, rewards: CycleRewards) {
+pub(super) fn totals(tally: &KeyTally, key: PublicKeyHash, baker: BakerTotals) {
+    let rewards = baker.rewards;
     let (cycle, message) = match tally.period {
         TallyPeriod::Cycle(cycle) => (Some(cycle), "totals for the cycle"),
         TallyPeriod::Date(_) => (None, "totals for the day"),
@@ -153,10 +148,10 @@ pub(super) fn totals(tally: &Tally, key: PublicKeyHash, rewards: CycleRewards) {
     tracing::info!(
         target: TARGET,
         %key,
-        baker = tally.baker().map(display),
+        baker = tally.baker.map(|link| display(link.address())),
         cycle,
         attestations = tally.attestations.count,
-        missed_attestations = cycle.and(tally.missed).map(|missed| missed.levels),
+        missed_attestations = baker.missed_attestations,
         blocks = tally.blocks.count,
         missed_blocks = tally.blocks_missed,
         allowance_used_percent = rewards.used_percent,
@@ -169,10 +164,10 @@ pub(super) fn totals(tally: &Tally, key: PublicKeyHash, rewards: CycleRewards) {
 }
 
 /// Says whether the key was supposed to sign.
-fn key_state(tally: &Tally, key: &KeyActivity, level: Level) -> &'static str {
-    if !key.is_expected_to_bake {
+fn key_state(key: &KeyActivity, level: Level) -> &'static str {
+    if !key.is_enabled {
         "disabled"
-    } else if tally.baker_misses.is_some() {
+    } else if !key.may_be_active() {
         "inactive"
     } else if key.was_meant_to_skip(level) {
         "observing"

@@ -1,26 +1,15 @@
-//! Tracks the missed attestations of an active key, from its delegate's
-//! [count](super::participation).
+//! Tracks a baker's missed attestations, from the chain's [count](super::participation).
 //!
-//! The results go into the key's [tally](Tally). Misses during the
-//! [observation period](rules::change::OBSERVATION_LEVELS) are intended.
+//! Misses during the [observation period](rules::change::OBSERVATION_LEVELS) of its key are intended.
+//! If none of our keys signs for the baker, as while its new ones are pending, only the streak is kept.
 //!
-//! # Schedule
+//! A *check* reads the count, and happens:
 //!
-//! The leader visits each key on a one-second *tick*. A *check* reads the count, and happens:
+//! - with every poll. This finds attestations that were signed but not included.
+//! - every ten seconds while the baker's active key is *quiet*, meaning that it attests no new levels.
+//!   This finds a stopped baker within three levels of its first miss.
 //!
-//! - with every *poll*, the refresh of the whole tally once a minute. This finds attestations that
-//!   were signed but not included.
-//! - every ten seconds while the key is *quiet*, meaning that it attests no new levels. This finds
-//!   a stopped baker within three levels of its first miss.
-//!
-//! These times assume the default `witness_interval` of 5 s. On each tick, the caller uses
-//! `MissTracker` in this order:
-//!
-//! 1. `observe`, while the tally still has its previous head.
-//! 2. The poll, if there is one, and otherwise `is_due`. The tick ends here if the poll finds that
-//!    octez-node lags, or if no check is due.
-//! 3. `check`, which needs more than one RPC only if the count has changed.
-//! 4. `finish_minute`, only after a poll. It comes last so that the minute includes this check.
+//! These times assume the default `witness_interval` of 5 s.
 
 use std::time::Duration;
 
@@ -31,21 +20,19 @@ use tokio::time::Instant;
 use super::activity::KeyActivity;
 use super::blocks::FINALITY_DEPTH;
 use super::participation::{Misses, Participation, Unusable};
-use crate::hello::tally::Tally;
+use crate::hello::tallies::{BakerTally, ChainTally};
 
 /// How many polling intervals a key must be quiet before an extra check. This is just under two, so
 /// that timer jitter can't postpone the check by a whole tick.
 const QUIET_INTERVALS: f64 = 1.9;
 
-/// The leader's polling state for one key.
+/// The leader's polling state for one baker.
 pub(super) struct MissTracker {
     highest_level: Option<Level>,
     /// When the key last attested a new level, or the count was last requested.
     quiet_since: Instant,
     /// After a failure, only the regular poll retries, in case the RPC is blocked.
     has_failed: bool,
-    /// Whether new misses could belong to the key's observation period.
-    may_be_observation_period: bool,
     missed_this_minute: u32,
 }
 
@@ -55,24 +42,16 @@ impl MissTracker {
             highest_level: None,
             quiet_since: Instant::now(),
             has_failed: false,
-            may_be_observation_period: false,
             missed_this_minute: 0,
         }
     }
 
-    /// Records the key's progress. Call this before anything advances the tally's head: new misses
-    /// can date back to the previous head, so that is the one to compare with the first level.
-    pub(super) fn observe(&mut self, tally: &Tally, key: &KeyActivity) {
+    /// Records the progress of the baker's main key.
+    pub(super) fn observe(&mut self, key: &KeyActivity) {
         if key.highest_level != self.highest_level {
             self.highest_level = key.highest_level;
             self.quiet_since = Instant::now();
         }
-
-        // The chain counts the last levels of the observation period slightly after it has ended.
-        self.may_be_observation_period = tally
-            .head
-            .zip(key.first_level)
-            .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINALITY_DEPTH));
     }
 
     /// Returns whether the key has been quiet long enough for a check between the regular polls.
@@ -80,60 +59,76 @@ impl MissTracker {
         !self.has_failed && self.quiet_since.elapsed() >= witness_interval.mul_f64(QUIET_INTERVALS)
     }
 
-    /// Updates the tally's misses, and returns the new ones. Their count omits intended misses.
+    /// Updates the baker's misses, and returns the new ones. Their count omits intended misses.
     pub(super) async fn check(
         &mut self,
         participation: &Participation<'_>,
-        tally: &mut Tally,
+        chain: &mut ChainTally,
+        baker: &mut BakerTally,
         key: &KeyActivity,
         now_s: u64,
     ) -> Result<Misses, Unusable> {
         self.quiet_since = Instant::now();
-
-        // The count carries over from when the key was inactive, unless it was another baker's.
-        if let Some(previous) = tally.baker_misses.take()
-            && previous.baker != participation.baker
-        {
-            tally.missed = None;
-        }
-        // Don't catch up on the levels that the key was meant to skip.
-        if tally.missed.is_none() && tally.misses_counted_below.is_some() {
-            tally.misses_counted_below = tally.misses_counted_below.max(key.first_level);
+        if baker.set_signer(key.is_active.then_some(key.hash)) {
+            self.missed_this_minute = 0;
         }
 
-        let result = participation.refresh(tally, now_s).await;
+        // The first count catches up on our own outage, but not on levels that the key was meant to skip.
+        if baker.missed.is_none() {
+            let outage_began = key.outage_began.filter(|_| key.is_active);
+            baker.misses_counted_below =
+                outage_began.and_then(|began| key.first_level.max(Some(began)));
+        }
+        let may_be_intended = may_be_observation_period(baker, key);
+
+        let result = participation.refresh(chain, baker, now_s).await;
         self.has_failed = result.is_err();
         let mut misses = result?;
-        record_levels(tally, key, &misses);
+        if key.is_active {
+            record_levels(baker, chain.head, key, &misses);
+        }
 
         // Misses from before a cycle without rights must not suggest an outage when rights return.
-        if tally.has_no_rights() {
-            tally.recent_misses = RecentMisses::default();
-            tally.missed_after_s = 0;
+        if baker.has_no_rights() {
+            baker.recent_misses = RecentMisses::default();
+            baker.missed_after_s = 0;
         }
 
         // The tally has absorbed the intended misses, so they won't look new later.
-        if self.may_be_observation_period {
+        if may_be_intended {
             misses.count = 0;
         }
         self.missed_this_minute = self.missed_this_minute.saturating_add(misses.count);
         Ok(misses)
     }
 
-    /// Hands the misses since the last regular poll to the tally, which judges whole minutes.
-    pub(super) fn finish_minute(&mut self, tally: &mut Tally) {
-        tally.update_miss_streak(std::mem::take(&mut self.missed_this_minute));
+    /// Hands the misses since the last poll to the streak, which judges whole minutes.
+    pub(super) fn finish_minute(&mut self, baker: &mut BakerTally, key: &KeyActivity) {
+        let missed = std::mem::take(&mut self.missed_this_minute);
+        let attested = key.is_active.then_some(key.attestations_today);
+        baker.miss_streak.record_minute(missed, attested);
     }
 }
 
-fn record_levels(tally: &mut Tally, key: &KeyActivity, misses: &Misses) {
-    let recent = &mut tally.recent_misses;
+/// New misses can date back to the previous count, and the chain counts the last levels of an
+/// observation period slightly after it has ended.
+fn may_be_observation_period(baker: &BakerTally, key: &KeyActivity) -> bool {
+    let previous_head = baker.missed.and(baker.misses_counted_below);
+    key.is_active
+        && previous_head
+            .zip(key.first_level)
+            .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINALITY_DEPTH))
+}
+
+fn record_levels(baker: &mut BakerTally, head: Level, key: &KeyActivity, misses: &Misses) {
+    let head = Some(head);
+    let recent = &mut baker.recent_misses;
 
     // A miss above the head came from a bogus response, and no signature would ever resolve it.
-    if recent.newest() > tally.head {
+    if recent.newest() > head {
         *recent = RecentMisses::default();
     }
-    recent.tracked_since = recent.tracked_since.or(tally.head);
+    recent.tracked_since = recent.tracked_since.or(head);
     if misses.count == 0 {
         return;
     }
@@ -144,7 +139,7 @@ fn record_levels(tally: &mut Tally, key: &KeyActivity, misses: &Misses) {
     let is_exact = !misses.levels.is_empty();
     if u32::try_from(misses.levels.len()).is_ok_and(|found| found < misses.count) {
         // The unlisted misses could be at any earlier level, so we can no longer vouch for those.
-        recent.tracked_since = misses.levels.first().copied().or(tally.head);
+        recent.tracked_since = misses.levels.first().copied().or(head);
     }
 
     // Drop the observation period only now, so that its misses don't look like a failed search.
@@ -172,7 +167,12 @@ mod tests {
         let node: OctezNode = chain.head().parse().unwrap();
         let key = KeyActivity {
             hash,
-            is_expected_to_bake: true,
+            is_enabled: true,
+            is_companion: false,
+            baker: Some(hash),
+            is_active: true,
+            attestations_today: 0,
+            outage_began: None,
             first_level: None,
             highest_level: None,
             last_attestation: None,
@@ -180,27 +180,35 @@ mod tests {
             blocks: GrantHistory::default(),
         };
 
-        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        tally.set_cycle(0, 0);
+        let cycle = node.cycle_position().await.unwrap().cycle();
+        let mut heads = ChainTally::new(ChainId::MAINNET, cycle);
+        let mut tally = BakerTally::default();
+        tally.set_cycle(0);
         let participation = Participation {
             node: &node,
-            baker: hash,
+            address: hash,
         };
         let mut tracker = MissTracker::new();
 
-        let misses = tracker.check(&participation, &mut tally, &key, 0).await;
+        let misses = tracker
+            .check(&participation, &mut heads, &mut tally, &key, 0)
+            .await;
         assert_eq!(misses.unwrap().count, 0);
         assert_eq!(tally.recent_misses.tracked_since, Level::new(100));
 
         chain.facts().missed_at.push(105);
         chain.facts().level = 150;
-        let misses = tracker.check(&participation, &mut tally, &key, 300).await;
+        let misses = tracker
+            .check(&participation, &mut heads, &mut tally, &key, 300)
+            .await;
         assert_eq!(misses.unwrap().count, 1);
         assert_eq!(tally.recent_misses.tracked_since, Level::new(150));
 
         chain.facts().missed_at.extend([155, 195]);
         chain.facts().level = 200;
-        let misses = tracker.check(&participation, &mut tally, &key, 600).await;
+        let misses = tracker
+            .check(&participation, &mut heads, &mut tally, &key, 600)
+            .await;
         assert_eq!(misses.unwrap().count, 2);
         assert_eq!(tally.recent_misses.tracked_since, Level::new(195));
     }

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 
 use tezos::{Level, PublicKeyHash};
 
-use crate::hello::tally::{Tally, TallyPeriod};
+use crate::hello::tallies::{BakerTally, ChainTally};
 use crate::octez_node::delegate::CyclePosition;
 use crate::octez_node::{OctezError, OctezNode};
 
@@ -47,19 +47,24 @@ impl From<OctezError> for Unusable {
 /// One baker's count.
 pub(super) struct Participation<'a> {
     pub(super) node: &'a OctezNode,
-    pub(super) baker: PublicKeyHash,
+    pub(super) address: PublicKeyHash,
 }
 
 impl Participation<'_> {
     /// Updates the tally's count. This needs more than one RPC only if the count has changed.
-    pub(super) async fn refresh(&self, tally: &mut Tally, now_s: u64) -> Result<Misses, Unusable> {
-        let counts = self.node.attestation_counts(self.baker).await?;
+    pub(super) async fn refresh(
+        &self,
+        chain: &mut ChainTally,
+        tally: &mut BakerTally,
+        now_s: u64,
+    ) -> Result<Misses, Unusable> {
+        let counts = self.node.attestation_counts(self.address).await?;
         let count = counts.missed_levels;
         let known = tally.missed.map(|missed| missed.levels);
 
         let mut misses = Misses::default();
         if known != Some(count) {
-            let position = self.confirm_position(tally, count, now_s).await?;
+            let position = self.confirm_position(chain, tally, count, now_s).await?;
             let since = tally.misses_counted_below;
             let known = match known {
                 Some(known) => known,
@@ -73,20 +78,20 @@ impl Participation<'_> {
                 .await;
         }
 
-        if let Some((readings, head)) = tally.cycle_readings.as_mut().zip(tally.head) {
-            // Earlier readings may be another baker's.
-            if known.is_none() {
-                readings.record_attestations(head, None);
-            }
-            readings.record_attestations(head, counts.slots());
+        if let Some(readings) = &mut tally.readings {
+            readings.record_attestations(chain.head, counts.slots());
         }
         tally.set_missed(count, now_s);
-        tally.misses_counted_below = tally.head;
+        tally.misses_counted_below = Some(chain.head);
         Ok(misses)
     }
 
     /// Brings the tally's count up to the total of the cycle that ended before `position`.
-    pub(super) async fn finish_cycle(&self, tally: &mut Tally, position: CyclePosition) -> Misses {
+    pub(super) async fn finish_cycle(
+        &self,
+        tally: &mut BakerTally,
+        position: CyclePosition,
+    ) -> Misses {
         let mut misses = Misses::default();
         if let Some(missed) = &mut tally.missed
             && let Some((block, total)) = self.previous_total(position).await
@@ -100,24 +105,26 @@ impl Participation<'_> {
                 .await;
             missed.levels = missed.levels.max(total);
         }
+        tally.misses_counted_below = Level::new(position.cycle_start().saturating_sub(1));
         misses
     }
 
-    /// Advances the tally's head, and checks that a changed count is comparable with the tally's.
+    /// Advances the chain's head, and checks that a changed count is comparable with the tally's.
     async fn confirm_position(
         &self,
-        tally: &mut Tally,
+        chain: &mut ChainTally,
+        tally: &BakerTally,
         count: u32,
         now_s: u64,
     ) -> Result<CyclePosition, Unusable> {
         let position = self.node.cycle_position().await?;
 
         // Our octez-node may lag behind the last leader's, and its count is then stale too.
-        let is_current = tally.set_head(position.level, now_s);
+        let is_current = chain.set_head(position.level, now_s);
         if !is_current {
             return Err(Unusable::NoCount);
         }
-        if tally.period != TallyPeriod::Cycle(position.cycle) {
+        if tally.cycle != Some(position.cycle) {
             return Err(Unusable::NewCycle);
         }
 
@@ -147,7 +154,7 @@ impl Participation<'_> {
         let Some(since) = since.filter(|since| *since < position.level) else {
             return count;
         };
-        let count_then = self.node.missed_levels_at(self.baker, since).await;
+        let count_then = self.node.missed_levels_at(self.address, since).await;
 
         if since.get() < position.cycle_start() {
             if let Ok(known) = count_then
@@ -171,7 +178,7 @@ impl Participation<'_> {
     /// Returns the block that has the previous cycle's total, and that total.
     async fn previous_total(&self, position: CyclePosition) -> Option<(Level, u32)> {
         let block = position.previous_totals_block()?;
-        let total = self.node.missed_levels_at(self.baker, block).await.ok()?;
+        let total = self.node.missed_levels_at(self.address, block).await.ok()?;
         Some((block, total))
     }
 
@@ -204,7 +211,7 @@ impl Participation<'_> {
             .take(SEARCH_DEPTH)
             .filter_map(Level::new)
         {
-            let Ok(count) = self.node.missed_levels_at(self.baker, level).await else {
+            let Ok(count) = self.node.missed_levels_at(self.address, level).await else {
                 break;
             };
 

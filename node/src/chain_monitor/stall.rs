@@ -8,7 +8,7 @@ use std::time::Duration;
 use tezos::Level;
 use tokio::time::Instant;
 
-use crate::hello::tally::Tally;
+use crate::hello::tallies::ChainTally;
 use crate::octez_node::OctezNode;
 
 /// A head that is unchanged for this many polling intervals has stalled. By default, that is
@@ -58,12 +58,11 @@ impl StallDetector {
         });
     }
 
-    /// Writes the verdict to a tally. A new leader keeps its predecessor's until it has its own.
-    pub(super) async fn mark(&mut self, node: &OctezNode, tally: &mut Tally) {
+    /// Writes the verdict to the chain's tally. A new leader keeps its predecessor's until it has its own.
+    pub(super) async fn mark(&mut self, node: &OctezNode, tally: &mut ChainTally) {
         // The timeout also spaces out our requests, so that only alternate checks of a quiet key
         // read the head. Doing so in all of them would cost over 2 MB a day.
-        if tally.missed.is_some()
-            && self.read_at.elapsed() >= self.timeout
+        if self.read_at.elapsed() >= self.timeout
             && let Ok(position) = node.cycle_position().await
         {
             self.record(position.level);
@@ -83,8 +82,8 @@ mod tests {
     async fn a_stall_lasts_until_the_head_advances() {
         let chain = MockOctezNode::start(ChainId::MAINNET, 100);
         let node: OctezNode = chain.head().parse().unwrap();
-        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        tally.set_missed(0, 0);
+        let cycle = node.cycle_position().await.unwrap().cycle();
+        let mut tally = ChainTally::new(ChainId::MAINNET, cycle);
         let mut detector = StallDetector::new(Duration::ZERO);
 
         for (level, is_stalled) in [(100, false), (100, true), (101, false)] {

@@ -92,7 +92,7 @@ impl ChainMonitor {
         let deadline = after(times.operator_deadline);
         loop {
             // Record the proof first, because the command can commit even if we never get a reply.
-            self.records.add_finding(hash, proof.clone());
+            self.records.add_proof(hash, proof.clone());
             let disable = OperatorCommand::Disable {
                 key: hash,
                 generation: proof.generation.saturating_sub(1),
@@ -125,7 +125,7 @@ impl ChainMonitor {
                 continue;
             }
 
-            for (hash, proof) in self.records.findings() {
+            for (hash, proof) in self.records.proofs() {
                 self.close_level(hash, &proof, &cluster, &times).await;
             }
         }

@@ -26,6 +26,7 @@ use rules::NodeId;
 use rules::command::FORMAT;
 use rules::member::Member;
 use rules::names::Version;
+use status::NodeDiagnostics;
 use status::StuckReason;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
@@ -169,6 +170,10 @@ impl Gossip {
 
     pub(super) fn update_extensions(&self, update: impl FnOnce(&mut Extensions)) {
         update(&mut self.published.lock());
+    }
+
+    pub(super) fn diagnostics(&self) -> Option<NodeDiagnostics> {
+        self.published.lock().diagnostics.clone()
     }
 
     fn interval_for(&self, peer: NodeId) -> Duration {

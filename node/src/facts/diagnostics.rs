@@ -3,7 +3,7 @@
 //! Diagnostics are the facts that only one node knows, such as its recent refusals, its last drill
 //! and its [faults](Fault).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use rules::NodeId;
 use rules::member::Fingerprint;
 use rules::names::NodeName;
 use status::{DrillHistory, Fault, NodeDiagnostics};
+use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
 use super::{Observer, microseconds, milliseconds};
@@ -204,6 +205,22 @@ impl Observer {
         faults.chain(keystores).chain(withholding).collect()
     }
 
+    /// A keystore that has failed could still hold any key.
+    fn deleted_keys(&self) -> BTreeSet<PublicKeyHash> {
+        let disabled: Vec<_> = self.cluster.replica().map_or_default(|replica| {
+            let state = replica.state();
+            let disabled = state.keys.iter().filter(|(_, key)| !key.enabled);
+            disabled.map(|(hash, _)| *hash).collect()
+        });
+        if disabled.is_empty() || !self.keyring.errors().is_empty() {
+            return BTreeSet::new();
+        }
+
+        let statuses = self.keyring.status(&disabled, None).into_iter();
+        let missing = statuses.filter(|status| !status.is_held());
+        missing.map(|status| status.key).collect()
+    }
+
     fn own_diagnostics(&self, view: &View) -> NodeDiagnostics {
         let faults = self.own_faults();
         // The clients that this node's shares still trust, although the policy omits them.
@@ -233,6 +250,7 @@ impl Observer {
         let look_back = self.look_back.as_deref();
         let suspected_signers = look_back.map_or_default(LookBack::suspected_signers);
         let lost_evidence = look_back.map_or_default(LookBack::pauses_for_lost_evidence);
+        let deleted_keys = self.deleted_keys();
 
         let mut state = self.diagnostics.lock();
         let recent = self.metrics.recent.lock();
@@ -266,6 +284,7 @@ impl Observer {
             undecided_nodes,
             suspected_signers: suspected_signers.into_iter().take(KEYS_MAX).collect(),
             lost_evidence: lost_evidence.into_iter().take(KEYS_MAX).collect(),
+            deleted_keys,
             extra_authorized_keys,
             // The keys for which this node has shares, but none from the newest split.
             keys_with_retired_shares: self.keyring.share_ring().keys_with_retired_shares(),

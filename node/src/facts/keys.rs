@@ -4,20 +4,21 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateRef;
-use rules::state::{Chains, EnrolledKey};
-use status::{
-    Allowances, BakerMisses, CycleReadings, DalParticipation, Delegate, KeyFacts, SeedNonces,
-};
+use rules::state::{Chains, EnrolledKey, KeyRole};
+use status::{BakerLink, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
-use crate::chain_monitor::REFRESH_MINUTES;
 use crate::hello::SharedRecords;
-use crate::hello::tally::{MissedAttestations, Tally, TallyPeriod};
+use crate::hello::tallies::{KeyTally, Tallies};
 
 impl Observer {
     /// Collects the facts of all enrolled keys. `now_s` must come from the leader's clock.
-    pub(super) fn enrolled_keys(&self, now_s: u64) -> BTreeMap<PublicKeyHash, KeyFacts> {
+    pub(super) fn enrolled_keys(
+        &self,
+        tallies: &Tallies,
+        now_s: u64,
+    ) -> BTreeMap<PublicKeyHash, KeyFacts> {
         let records = self.records.all();
         let Some(state) = self.cluster.replica().map(|replica| replica.state()) else {
             return BTreeMap::new();
@@ -26,8 +27,10 @@ impl Observer {
         let sources = Sources {
             state: &state,
             records: &records,
+            tallies,
+            listed: tallies.bakers_by_listed_key(),
+            knows_all_lists: knows_all_lists(tallies),
             now_s,
-            stale_after_s: self.config.times.minute().saturating_mul(5).as_secs() / 2,
         };
         state
             .keys
@@ -40,15 +43,21 @@ impl Observer {
 struct Sources<'a> {
     state: &'a StateRef<'a>,
     records: &'a SharedRecords,
+    tallies: &'a Tallies,
+    listed: BTreeMap<PublicKeyHash, PublicKeyHash>,
+    knows_all_lists: bool,
     now_s: u64,
-    /// The age at which a response from octez-node is ignored. Polls are a minute apart, so two and
-    /// a half minutes allow for one that fails.
-    stale_after_s: u64,
 }
 
 impl Sources<'_> {
     fn key_facts(&self, hash: PublicKeyHash, key: &EnrolledKey) -> KeyFacts {
-        let tally = self.records.tallies.get(&hash);
+        let tally = self.tallies.keys.get(&hash).map(|tally| &**tally);
+        let assignment = self
+            .records
+            .assignments
+            .get(&hash)
+            .copied()
+            .unwrap_or_default();
 
         // Oldest first, so that the newest signature of each kind wins if there are several chains.
         let mut grants: Vec<_> = granted_watermarks(self.state, hash, key, self.now_s).collect();
@@ -65,6 +74,21 @@ impl Sources<'_> {
             None => Vec::new(),
         };
 
+        // The leader links a listed key only with its next poll, and a named one only while it is enabled.
+        let is_monitored = self
+            .tallies
+            .chain
+            .as_ref()
+            .is_some_and(|it| Some(it.id) == chain);
+        let listed = self.listed.get(&hash).filter(|_| is_monitored);
+        let linked = tally.and_then(|tally| tally.baker);
+        let named = assignment.baker.filter(|_| !key.enabled);
+        let baker = (listed.copied().map(BakerLink::Confirmed))
+            .or(linked)
+            .or_else(|| named.map(BakerLink::Intended));
+        let has_delegate =
+            matches!(baker, Some(BakerLink::Confirmed(_))) && key.policy.role != KeyRole::Companion;
+
         KeyFacts {
             hash,
             enabled: !key.is_stopped(),
@@ -74,9 +98,8 @@ impl Sources<'_> {
             chain,
             first_level: chain.and_then(|chain| unreached_first_level(key, chain)),
             has_watermarks: !key.watermarks.is_empty(),
-            head: tally.and_then(|tally| Some((tally.head?, self.age_s(tally.head_at_s)))),
             last_signed: last_signed_by_kind(grants.iter()),
-            signed_on_chain: signed_on_chain(&grants, chain, tally),
+            signed_on_chain: signed_on_chain(&grants, chain, has_delegate),
             attested_levels: granted_levels(Kind::Attestation),
             baked_levels: granted_levels(Kind::Block),
             last_level_by_baker: last_level_by_baker(key, chain, last_signed_chain),
@@ -85,158 +108,43 @@ impl Sources<'_> {
             blocks_due: tally
                 .and_then(|tally| tally.blocks_missed?.checked_add(tally.blocks.count)),
             has_incomplete_counts: tally.is_some_and(|tally| tally.is_partial),
-            missed_attestations: tally
-                .and_then(|tally| self.current_misses(tally))
-                .map(|missed| missed.levels),
-            miss_check_age_s: tally.and_then(|tally| self.miss_check_age_s(tally)),
-            recent_misses: tally
-                .map(|tally| tally.recent_misses.clone())
-                .unwrap_or_default(),
-            last_miss_age_s: tally.map(|tally| self.age_s(tally.missed_after_s)),
-            miss_streak: tally.map_or(0, |tally| tally.miss_streak.count),
-            has_lost_miss_count: tally.is_some_and(|tally| self.has_lost_miss_count(tally)),
-            baker_misses: tally.and_then(|tally| self.baker_misses(tally)),
             lost_blocks: tally
                 .and_then(|tally| tally.lost_blocks.clone())
                 .map(|(lost, found_at_s)| (lost, self.age_s(found_at_s))),
-            is_dal_stalled: tally
-                .and_then(|tally| self.dal_participation(tally))
-                .is_some_and(|participation| participation.has_stopped()),
-            allowances: tally
-                .map(|tally| self.allowances(tally))
-                .unwrap_or_default(),
-            has_no_rights: tally
-                .and_then(|tally| self.cycle_readings(tally))
-                .is_some_and(CycleReadings::has_no_rights),
-            low_baking_power: tally.and_then(|tally| self.cycle_readings(tally)?.low_baking_power),
-            overdue_nonce: tally.and_then(|tally| self.overdue_nonce(tally)),
-            denunciations: self.records.denunciations(hash),
             other_signer: self
                 .records
                 .other_signer_proof(hash, key)
                 .map(|proof| (proof.clone(), self.age_s(proof.at_s))),
-            delegate: tally.and_then(|tally| self.delegate(tally)),
-            delegate_keys_error: tally.and_then(|tally| tally.delegate_keys_error.clone()),
-            unlisted_by: tally.and_then(unlisted_by),
-            is_presumed_retired: tally
-                .is_some_and(|tally| self.is_presumed_retired(hash, key, tally)),
-            cycle: tally.and_then(|tally| match tally.period {
-                TallyPeriod::Cycle(cycle) => Some(cycle),
-                TallyPeriod::Date(_) => None,
-            }),
-            is_baker_ready: self
-                .records
-                .readiness
-                .get(&hash)
-                .is_some_and(|report| report.is_ready),
-            activation_level: tally.and_then(|tally| tally.activation_level),
-            upcoming_protocol: tally.and_then(|tally| tally.upcoming_protocol.clone()),
+            // Tallies arrive in batches, so a baker's can follow its key's.
+            has_records: tally.is_some()
+                && linked.is_none_or(|link| self.tallies.bakers.contains_key(&link.address())),
+            baker,
+            is_presumed_retired: !has_delegate
+                && tally.is_some_and(|tally| self.is_presumed_retired(key, tally)),
+            is_baker_ready: assignment.is_ready,
         }
     }
 
-    /// Returns the count of misses if it is recent, and if this key is responsible for them.
-    fn current_misses(&self, tally: &Tally) -> Option<MissedAttestations> {
-        tally
-            .missed
-            .filter(|missed| self.is_current(missed.at_s) && tally.baker_misses.is_none())
-    }
-
-    fn baker_misses(&self, tally: &Tally) -> Option<BakerMisses> {
-        let counted_at_s = tally.missed?.at_s;
-        tally.baker_misses.filter(|_| self.is_current(counted_at_s))
-    }
-
-    fn dal_participation(&self, tally: &Tally) -> Option<DalParticipation> {
-        let (participation, read_at_s) = tally.dal?;
-        self.still_holds(read_at_s).then_some(participation)
-    }
-
-    fn cycle_readings<'t>(&self, tally: &'t Tally) -> Option<&'t CycleReadings> {
-        let read_at_s = tally.missed?.at_s;
-        tally
-            .cycle_readings
-            .as_ref()
-            .filter(|_| self.still_holds(read_at_s))
-    }
-
-    fn allowances(&self, tally: &Tally) -> Allowances {
-        let Some(readings) = self.cycle_readings(tally) else {
-            return Allowances::default();
-        };
-
-        let uses_dal = self
-            .dal_participation(tally)
-            .is_some_and(|participation| participation.uses_dal());
-        let mut allowances = readings.allowances();
-        allowances.dal.take_if(|_| !uses_dal);
-        allowances
-    }
-
-    fn overdue_nonce(&self, tally: &Tally) -> Option<(Level, u64)> {
-        let SeedNonces::Overdue { level, deadline_s } = self.cycle_readings(tally)?.seed_nonces?
-        else {
-            return None;
-        };
-        Some((level, deadline_s.checked_sub(self.now_s)?))
-    }
-
-    fn has_lost_miss_count(&self, tally: &Tally) -> bool {
-        let lags_behind_head = |missed: MissedAttestations| {
-            tally.head_at_s.saturating_sub(missed.at_s) > self.stale_after_s
-        };
-        self.is_current(tally.head_at_s) && tally.missed.is_some_and(lags_behind_head)
-    }
-
-    fn miss_check_age_s(&self, tally: &Tally) -> Option<u64> {
-        // While octez-node's head is stalled, an unchanged miss count isn't a successful check.
-        if tally.is_stalled {
-            return None;
-        }
-
-        let missed = self.current_misses(tally)?;
-        Some(self.age_s(missed.at_s))
-    }
-
-    /// A key counts as retired if octez-node has pruned the block with its last attestation, and no
-    /// known delegate uses the key.
-    fn is_presumed_retired(&self, hash: PublicKeyHash, key: &EnrolledKey, tally: &Tally) -> bool {
+    /// A key without a baker counts as retired if octez-node has pruned the block with its last
+    /// attestation, and we can tell that no known baker uses it.
+    fn is_presumed_retired(&self, key: &EnrolledKey, tally: &KeyTally) -> bool {
         let watermark = key.watermark(tally.chain, Kind::Attestation);
-        let is_pruned = watermark.is_some_and(|last| Some(last.level) == tally.pruned_attestation);
-        if !is_pruned || tally.registration.is_some() {
-            return false;
-        }
-
-        // If `node.toml` names no baker, the other keys' delegates are all that we can compare with.
-        let mut delegates = self
-            .records
-            .tallies
-            .values()
-            .filter_map(|other| other.registration.as_ref())
-            .peekable();
-        let has_compared = tally.unlisted_by.is_some() || delegates.peek().is_some();
-        has_compared && !delegates.any(|delegate| delegate.signs_with(hash))
-    }
-
-    fn delegate(&self, tally: &Tally) -> Option<Delegate> {
-        let mut delegate = tally.registration.clone()?;
-        // If our data is stale, the operator may have reactivated the delegate since.
-        delegate.is_deactivated &= self.is_current(tally.head_at_s);
-        Some(delegate)
+        self.knows_all_lists
+            && watermark.is_some_and(|last| Some(last.level) == tally.pruned_attestation)
     }
 
     const fn age_s(&self, at_s: u64) -> u64 {
         self.now_s.saturating_sub(at_s)
     }
+}
 
-    const fn is_current(&self, at_s: u64) -> bool {
-        self.age_s(at_s) < self.stale_after_s
-    }
-
-    /// Returns whether a verdict on the cycle's rewards still applies. It must outlast a restart of
-    /// octez-node, but without new readings, nothing else could clear its problem.
-    fn still_holds(&self, read_at_s: u64) -> bool {
-        self.age_s(read_at_s) < self.stale_after_s.saturating_mul(REFRESH_MINUTES.into())
-    }
+/// Returns whether our keys have bakers, and each of those that we still watch has reported its keys.
+fn knows_all_lists(tallies: &Tallies) -> bool {
+    let mut bakers = (tallies.keys.values())
+        .filter_map(|key| tallies.bakers.get(&key.baker?.address()))
+        .filter(|baker| !baker.has_left)
+        .peekable();
+    bakers.peek().is_some() && bakers.all(|baker| !baker.keys.is_empty())
 }
 
 /// A watermark that a grant has raised, as opposed to one that only closes levels.
@@ -283,24 +191,15 @@ fn last_signed_by_kind<'a>(
 fn signed_on_chain(
     grants: &[GrantedWatermark],
     chain: Option<ChainId>,
-    tally: Option<&Tally>,
+    has_delegate: bool,
 ) -> Option<BTreeMap<Kind, (Level, u64)>> {
     let signed = last_signed_by_kind(grants.iter().filter(|grant| Some(grant.chain) == chain));
     let signs_elsewhere = signed.len() < grants.len();
 
     // A key that is merely allowed on the monitored chain isn't expected to attest there.
-    let has_delegate = tally.is_some_and(|tally| tally.delegate_address.is_some());
     let is_used_on_chain = has_delegate || !signed.is_empty();
 
     (signs_elsewhere && is_used_on_chain).then_some(signed)
-}
-
-fn unlisted_by(tally: &Tally) -> Option<Delegate> {
-    Some(Delegate {
-        address: tally.unlisted_by?,
-        keys: tally.listed_instead.clone(),
-        is_deactivated: false,
-    })
 }
 
 fn first_listed_chain(key: &EnrolledKey) -> Option<ChainId> {

@@ -11,8 +11,8 @@ impl Observer {
 
         let unmonitored_reason = self.own_unmonitored_reason();
         self.cluster.update_hello_extensions(|extensions| {
-            let report = extensions.chain_monitor.get_or_insert_default();
-            report.blind = unmonitored_reason;
+            let report = extensions.records.get_or_insert_default();
+            report.unmonitored_reason = unmonitored_reason;
         });
     }
 
@@ -24,8 +24,8 @@ impl Observer {
         }
 
         let peer = view.peers.get(&leader);
-        match peer.and_then(|peer| peer.trusted_extensions()?.chain_monitor.as_ref()) {
-            Some(report) => report.blind.clone(),
+        match peer.and_then(|peer| peer.trusted_extensions()?.records.as_ref()) {
+            Some(report) => report.unmonitored_reason.clone(),
             None => Some("the leader has not reported on its chain monitor yet".to_owned()),
         }
     }

@@ -9,7 +9,7 @@ use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
 use serde::{Deserialize, Serialize};
-use status::{Delegate, Facts, KeyFacts, NodeReport};
+use status::{Delegate, Facts, KeyView, NodeReport};
 use tezos::message::OperationName;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
@@ -100,7 +100,7 @@ impl Roster {
 }
 
 impl RosterKey {
-    fn new(facts: &Facts, key: &KeyFacts) -> Self {
+    fn new(facts: &Facts, key: KeyView<'_>) -> Self {
         let mut attested = key.attested_levels.clone();
         attested.sort_by(|a, b| b.cmp(a));
         attested.truncate(LEVELS_MAX);
@@ -118,7 +118,7 @@ impl RosterKey {
         Self {
             key: key.hash,
             role: key.policy.role,
-            delegate: key.delegate.clone(),
+            delegate: key.registration().cloned(),
             chains: match &key.policy.chains {
                 Chains::Listed(chains) => Some(chains.keys().copied().collect()),
                 Chains::Any { .. } => None,
@@ -126,7 +126,7 @@ impl RosterKey {
             authorized_keys: key.policy.authorized_keys.clone(),
             bakers,
             shared,
-            has_no_rights: key.has_no_rights,
+            has_no_rights: key.has_no_rights(),
             // Octez signs text as a `failing_noop` operation. Whatever the policy allows, threshold
             // keys can't sign operations, and neither can most hardware signers.
             signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
@@ -195,9 +195,7 @@ impl Observer {
             log_format: on_demand.unwrap_or(active_log_format),
             active_log_format: Some(active_log_format),
             keys: facts
-                .enrolled
-                .values()
-                .filter(|key| key.enabled)
+                .enabled_keys()
                 .map(|key| RosterKey::new(&facts, key))
                 .collect(),
         }

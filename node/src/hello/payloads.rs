@@ -1,4 +1,4 @@
-//! The payloads that the leadership policy, the chain monitor and the detection of competing
+//! The payloads that the leadership policy, the shared records and the detection of competing
 //! clusters send in hellos.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,6 @@ use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
 use super::announcement::{Announcement, LastSigned};
-use super::tally::Tally;
 
 /// A node's measurements of its own disk, keystore and network links.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -26,13 +25,14 @@ pub(crate) struct Latency {
     pub(crate) rtts: BTreeMap<NodeId, Duration>,
 }
 
-/// The state of a node's chain monitor.
+/// A batch of a node's records, and the state of its search for other signers.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct ChainMonitorReport {
+pub(crate) struct RecordsReport {
     pub(crate) records: SharedRecords,
     /// Why the chain monitor is currently unable to detect another signer.
-    pub(crate) blind: Option<String>,
+    #[serde(rename = "blind")]
+    pub(crate) unmonitored_reason: Option<String>,
 }
 
 /// The records that the nodes share outside the log, or a batch of them.
@@ -40,21 +40,21 @@ pub(crate) struct ChainMonitorReport {
 #[serde(default)]
 pub(crate) struct SharedRecords {
     /// Evidence that another signer is using the key.
-    pub(crate) findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
-    pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
+    #[serde(rename = "findings")]
+    pub(crate) proofs: BTreeMap<PublicKeyHash, OtherSignerProof>,
     /// Why each key was disabled.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) stops: StopRecords,
     /// The nodes that have shut down because the cluster's history contradicts their own.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) contradicting_nodes: BTreeSet<NodeId>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) readiness: BTreeMap<PublicKeyHash, BakerReadiness>,
+    #[serde(rename = "readiness", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) assignments: BTreeMap<PublicKeyHash, KeyAssignment>,
 }
 
 /// Whose key this is, and whether that baker can use it. The newer of two is the greater.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(crate) struct BakerReadiness {
+pub(crate) struct KeyAssignment {
     pub(crate) version: u64,
     /// The baker host's last report.
     ///
@@ -65,7 +65,7 @@ pub(crate) struct BakerReadiness {
     pub(crate) baker: Option<PublicKeyHash>,
 }
 
-impl BakerReadiness {
+impl KeyAssignment {
     /// Keeps the newer record. One that has never heard of the key's baker doesn't erase it.
     pub(crate) fn merge(&mut self, other: Self) {
         let (older, newer) = (other.min(*self), other.max(*self));
@@ -77,13 +77,6 @@ impl BakerReadiness {
 }
 
 impl SharedRecords {
-    /// Returns the number of pending denunciations for the baker of a key.
-    pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
-        self.tallies
-            .get(&hash)
-            .map_or(0, |tally| tally.denunciations)
-    }
-
     /// Returns the proof of another signer that the operator has yet to resolve, by enabling the
     /// stopped key or by disabling it again.
     pub(crate) fn other_signer_proof(
@@ -91,7 +84,7 @@ impl SharedRecords {
         hash: PublicKeyHash,
         key: &EnrolledKey,
     ) -> Option<&OtherSignerProof> {
-        let proof = self.findings.get(&hash)?;
+        let proof = self.proofs.get(&hash)?;
         // The record can be a moment behind the key.
         let mut record = self.stops.get(&hash)?.clone();
         record.note_if_enabled(key);

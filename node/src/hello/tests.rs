@@ -22,7 +22,8 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         r#""trips_ms":{"2":40},"far":[],"#,
         r#""shared":{},"whole_keys":[],"retired":[],"extra_bakers":[]}"#,
     );
-    let chain_monitor = r#"{"records":{"findings":{},"tallies":{}},"blind":"offline"}"#;
+    let tallies = r#"{"chain":[0,null],"bakers":{},"keys":{}}"#;
+    let records = r#"{"records":{"findings":{}},"blind":"offline"}"#;
     let binary = [
         (2, "017319f3d301020304040404040404040404040404040404"),
         (
@@ -68,7 +69,11 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         (16, "01a66ca81001"),
     ];
 
-    let mut encoded = BTreeMap::from([(0, diagnostics.into()), (1, chain_monitor.into())]);
+    let mut encoded = BTreeMap::from([
+        (0, diagnostics.into()),
+        (1, records.into()),
+        (17, tallies.into()),
+    ]);
     encoded.extend(binary.map(|(tag, digits)| (tag, hex::decode(digits).unwrap())));
     encoded
 }
@@ -115,9 +120,9 @@ fn golden_values() -> Extensions {
             round_trips_ms: [(NodeId(2), 40)].into(),
             ..NodeDiagnostics::default()
         }),
-        chain_monitor: Some(ChainMonitorReport {
+        records: Some(RecordsReport {
             records: SharedRecords::default(),
-            blind: Some("offline".to_owned()),
+            unmonitored_reason: Some("offline".to_owned()),
         }),
         trusted_boots: [(
             NodeId(2),
@@ -162,6 +167,7 @@ fn golden_values() -> Extensions {
         trial_keys: [key].into(),
         deterministic_keys: [key].into(),
         chain_access: ChainAccess::Failing,
+        tallies: None,
     }
 }
 
@@ -220,7 +226,7 @@ fn padding_and_unknown_tags_are_ignored() {
 fn a_malformed_extension_does_not_affect_the_others() {
     for tag in [
         Tag::Note,
-        Tag::ChainMonitor,
+        Tag::Records,
         Tag::TrustedBoots,
         Tag::Shares,
         Tag::Announcements,
@@ -230,6 +236,7 @@ fn a_malformed_extension_does_not_affect_the_others() {
         Tag::TrialKeys,
         Tag::DeterministicKeys,
         Tag::ChainAccess,
+        Tag::Tallies,
     ] {
         let mut encoded = golden_bytes();
         encoded.get_mut(&tag.into()).unwrap().pop();

@@ -525,3 +525,10 @@ pub struct KeyStatus {
     #[serde(deserialize_with = "deserialize_optional_line")]
     pub error: Option<String>,
 }
+
+impl KeyStatus {
+    /// Returns whether the node has the key, or a share of it.
+    pub const fn is_held(&self) -> bool {
+        self.deterministic.is_some()
+    }
+}

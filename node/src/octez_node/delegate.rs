@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use status::{AttestationSlots, DalSlots};
+use status::{AttestationSlots, Cycle, DalSlots};
 use tezos::{Level, PublicKeyHash};
 
 use super::attestations::{lacks_metadata, signed_by};
@@ -26,6 +26,14 @@ impl CyclePosition {
     /// Returns the first level of the cycle.
     pub(crate) fn cycle_start(self) -> u32 {
         self.level.get().saturating_sub(self.cycle_position)
+    }
+
+    pub(crate) fn cycle(self) -> Cycle {
+        Cycle {
+            number: self.cycle,
+            first_level: self.cycle_start(),
+            length: None,
+        }
     }
 
     /// Returns the block with the previous cycle's totals, which its last block has already reset.

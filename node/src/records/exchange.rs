@@ -1,6 +1,5 @@
 //! Keeps this node's records in step with its peers and its disk.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,8 +17,10 @@ use super::Records;
 use super::files::RecordFiles;
 use crate::cluster::{Cluster, StateCheck, View};
 use crate::exit::{Cause, ExitError};
-use crate::hello::{SharedRecords, rotating_batch};
+use crate::hello::tallies::Tallies;
+use crate::hello::{SharedRecords, batch_of};
 use crate::log_limiter::LogLimiter;
+use crate::peers::peer_table::PeerState;
 
 #[derive(Debug)]
 pub(crate) struct RecordExchange {
@@ -64,10 +65,10 @@ impl RecordExchange {
                 tracing::warn!(%error, "cannot save a file in the data directory; retrying");
             }
 
-            // A finding is saved at once, because it exists nowhere else yet.
+            // A proof is saved at once, because it exists nowhere else yet.
             tokio::select! {
                 biased;
-                () = self.records.wait_for_finding() => {}
+                () = self.records.wait_for_proof() => {}
                 () = self.cluster.ticker().next(interval) => {}
             }
         }
@@ -82,24 +83,49 @@ impl RecordExchange {
         let reports = view
             .peers
             .values()
-            .filter_map(|peer| peer.trusted_extensions()?.chain_monitor.as_ref());
+            .filter_map(|peer| peer.trusted_extensions()?.records.as_ref());
         for report in reports {
             self.records.merge(report.records.clone());
         }
-        self.records.expire_findings(&replica.state());
+        self.records.expire_proofs(&replica.state());
 
         let all = self.records.all();
         let records = SharedRecords {
-            findings: batch(&all.findings, round),
-            tallies: batch(&all.tallies, round),
-            stops: batch(&all.stops, round),
-            readiness: batch(&all.readiness, round),
+            proofs: batch_of(&all.proofs, round),
+            stops: batch_of(&all.stops, round),
+            assignments: batch_of(&all.assignments, round),
             contradicting_nodes: all.contradicting_nodes,
         };
+        let tallies = self.exchange_tallies(view, round);
         // The records share their extension with the state of the chain monitor.
         self.cluster.update_hello_extensions(|extensions| {
-            extensions.chain_monitor.get_or_insert_default().records = records;
+            extensions.records.get_or_insert_default().records = records;
+            extensions.tallies = Some(tallies);
         });
+    }
+
+    /// Merges the peers' tallies into ours, and returns the next batch.
+    fn exchange_tallies(&self, view: &View, round: usize) -> Tallies {
+        let mut own = self.records.shared.tallies.lock();
+
+        // A leader that sends no tallies doesn't keep ours current either, so they would soon look like
+        // an octez-node that has stopped responding.
+        let leader = view
+            .leader
+            .and_then(|id| view.peers.get(&id)?.trusted_extensions());
+        if leader.is_some_and(|leader| leader.tallies.is_none()) {
+            *own = Tallies::default();
+            return Tallies::default();
+        }
+
+        for peer in view
+            .peers
+            .values()
+            .filter_map(PeerState::trusted_extensions)
+        {
+            own.merge(peer.tallies.clone().unwrap_or_default());
+        }
+        own.batch(round)
     }
 
     /// Returns what the reachable nodes know about why these keys were disabled.
@@ -162,13 +188,4 @@ impl RecordExchange {
         let mut files = lock_blocking(&self.files);
         files.save(cluster, self.records.all())
     }
-}
-
-fn batch<T: Clone>(
-    records: &BTreeMap<PublicKeyHash, T>,
-    round: usize,
-) -> BTreeMap<PublicKeyHash, T> {
-    rotating_batch(records.iter(), round)
-        .map(|(key, record)| (*key, record.clone()))
-        .collect()
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use status::OtherSignerProof;
 use tezos::PublicKeyHash;
 
-use crate::hello::{BakerReadiness, SharedRecords};
+use crate::hello::{KeyAssignment, SharedRecords};
 use crate::side_file::{Checksummed, Format, load, store};
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
@@ -25,46 +25,46 @@ struct StoredStops {
 }
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
-struct StoredReadiness {
+struct StoredAssignments {
     format: Format<1>,
     cluster: String,
-    keys: BTreeMap<PublicKeyHash, BakerReadiness>,
+    keys: BTreeMap<PublicKeyHash, KeyAssignment>,
 }
 
 /// The files, with the contents that were last loaded or saved.
 #[derive(Debug)]
 pub(super) struct RecordFiles {
     dir: PathBuf,
-    findings: BTreeMap<PublicKeyHash, OtherSignerProof>,
+    proofs: BTreeMap<PublicKeyHash, OtherSignerProof>,
     stops: Option<StoredStops>,
     /// Whether this process has written the stops. It does so at least once, because an earlier
     /// version may have left them without a checksum.
     has_saved_stops: bool,
-    readiness: Option<StoredReadiness>,
+    assignments: Option<StoredAssignments>,
 }
 
 impl RecordFiles {
     pub(super) fn load(dir: &Path) -> Self {
-        let findings: BTreeMap<_, _> = load(&dir.join(layout::FINDINGS)).unwrap_or_default();
+        let proofs: BTreeMap<_, _> = load(&dir.join(layout::FINDINGS)).unwrap_or_default();
         Self {
             dir: dir.to_owned(),
-            findings: findings
+            proofs: proofs
                 .into_iter()
                 .map(|(key, Checksummed(proof))| (key, proof))
                 .collect(),
             stops: load(&dir.join(layout::STOPS)).map(|Checksummed(stops)| stops),
             has_saved_stops: false,
-            readiness: load(&dir.join(layout::READINESS)).map(|Checksummed(stored)| stored),
+            assignments: load(&dir.join(layout::READINESS)).map(|Checksummed(stored)| stored),
         }
     }
 
     /// Returns the stored records, unless they are left over from another cluster.
     pub(super) fn records_of(&self, cluster: ClusterId) -> SharedRecords {
         let mut records = SharedRecords::default();
-        if let Some(readiness) = &self.readiness
-            && readiness.cluster == cluster.to_string()
+        if let Some(assignments) = &self.assignments
+            && assignments.cluster == cluster.to_string()
         {
-            records.readiness = readiness.keys.clone();
+            records.assignments = assignments.keys.clone();
         }
 
         if let Some(stops) = &self.stops {
@@ -75,21 +75,21 @@ impl RecordFiles {
             records.contradicting_nodes = stops.contradicting_nodes.clone();
         }
 
-        records.findings = self.findings.clone();
+        records.proofs = self.proofs.clone();
         records
     }
 
     /// Writes whatever has changed. After a failure, the next call tries again.
     pub(super) fn save(&mut self, cluster: ClusterId, records: SharedRecords) -> io::Result<()> {
-        // The findings go first, so that another cluster's are gone before this one is named.
-        if records.findings != self.findings {
-            let findings: BTreeMap<_, _> = records
-                .findings
+        // The proofs go first, so that another cluster's are gone before this one is named.
+        if records.proofs != self.proofs {
+            let proofs: BTreeMap<_, _> = records
+                .proofs
                 .iter()
                 .map(|(key, proof)| (key, Checksummed(proof)))
                 .collect();
-            store(&self.dir.join(layout::FINDINGS), &findings)?;
-            self.findings = records.findings;
+            store(&self.dir.join(layout::FINDINGS), &proofs)?;
+            self.proofs = records.proofs;
         }
 
         let stops = StoredStops {
@@ -108,14 +108,17 @@ impl RecordFiles {
             self.has_saved_stops = true;
         }
 
-        let readiness = StoredReadiness {
+        let assignments = StoredAssignments {
             format: Format,
             cluster: cluster.to_string(),
-            keys: records.readiness,
+            keys: records.assignments,
         };
-        if !readiness.keys.is_empty() && self.readiness.as_ref() != Some(&readiness) {
-            store(&self.dir.join(layout::READINESS), &Checksummed(&readiness))?;
-            self.readiness = Some(readiness);
+        if !assignments.keys.is_empty() && self.assignments.as_ref() != Some(&assignments) {
+            store(
+                &self.dir.join(layout::READINESS),
+                &Checksummed(&assignments),
+            )?;
+            self.assignments = Some(assignments);
         }
         Ok(())
     }
@@ -187,13 +190,16 @@ mod tests {
 
         let files = RecordFiles::load(dir.path());
         let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap();
-        let report = BakerReadiness {
+        let report = KeyAssignment {
             version: 3,
             is_ready: true,
             baker: None,
         };
-        assert_eq!(files.records_of(CLUSTER).readiness, [(key, report)].into());
-        assert!(files.records_of(ClusterId([8; 16])).readiness.is_empty());
+        assert_eq!(
+            files.records_of(CLUSTER).assignments,
+            [(key, report)].into()
+        );
+        assert!(files.records_of(ClusterId([8; 16])).assignments.is_empty());
     }
 
     #[test]
@@ -211,7 +217,9 @@ mod tests {
         RecordFiles::load(dir.path())
             .save(CLUSTER, ours.all())
             .unwrap();
-        let record = RecordFiles::load(dir.path()).records_of(CLUSTER).readiness[&key];
+        let record = RecordFiles::load(dir.path())
+            .records_of(CLUSTER)
+            .assignments[&key];
         assert_eq!((record.baker, record.is_ready), (Some(baker), true));
     }
 

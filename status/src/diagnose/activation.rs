@@ -8,7 +8,7 @@ use tezos::{Kind, Level};
 
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{count_noun, duration};
-use crate::{Activation, BLOCK_TIME_S, Facts, KeyFacts, Reason};
+use crate::{BLOCK_TIME_S, Facts, KeyView, Reason};
 
 /// The length of the observation period, plus a margin for a head that is a minute old.
 const OBSERVED_LEVELS: u32 = 40;
@@ -19,11 +19,11 @@ const SUSPICIOUS_LEVELS: u32 = 200;
 const ASSUMED_WAIT_MINUTES: u64 = 5;
 
 /// Says when a key will start signing, as a phrase that follows the key's name.
-pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<String> {
+pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<String> {
     if !key.enabled {
         return None;
     }
-    if let Some(when) = describe_activation(facts, key) {
+    if let Some(when) = describe_activation(key) {
         return Some(format!("becomes active {when}"));
     }
 
@@ -44,7 +44,7 @@ pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Opt
     let left_s = u64::from(levels_left)
         .saturating_mul(BLOCK_TIME_S)
         .saturating_sub(age_s);
-    if levels_left == 0 || (left_s == 0 && key.head.is_none()) {
+    if levels_left == 0 || (left_s == 0 && key.head().is_none()) {
         return None;
     }
 
@@ -76,7 +76,7 @@ pub(crate) fn activation_notice(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Opt
 }
 
 /// Returns the level of the attestation that has caused the key's current observation period.
-fn attested_elsewhere(facts: &Facts, key: &KeyFacts) -> Option<Level> {
+fn attested_elsewhere(facts: &Facts, key: KeyView<'_>) -> Option<Level> {
     facts
         .nodes
         .iter()
@@ -87,7 +87,7 @@ fn attested_elsewhere(facts: &Facts, key: &KeyFacts) -> Option<Level> {
 }
 
 /// Returns whether the key's current observation period stands in for a gap that couldn't be read.
-fn replaces_lost_evidence(facts: &Facts, key: &KeyFacts) -> bool {
+fn replaces_lost_evidence(facts: &Facts, key: KeyView<'_>) -> bool {
     facts
         .nodes
         .iter()
@@ -95,42 +95,13 @@ fn replaces_lost_evidence(facts: &Facts, key: &KeyFacts) -> bool {
         .any(|first_level| key.first_level == Some(*first_level))
 }
 
-/// Returns when a key becomes active, if it is pending.
-pub(crate) fn activation(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Activation> {
-    let according_to = |source: &KeyFacts| {
-        let delegate = source.delegate.as_ref()?;
-        let cycle = delegate.activation_cycle(key.hash)?;
-        // The chain monitor doesn't refresh the delegate of a disabled key.
-        let is_outdated = !source.enabled && (key.enabled || source.cycle >= Some(cycle));
-        (!is_outdated).then_some(Activation {
-            delegate: delegate.address,
-            cycle,
-        })
-    };
-
-    if key.has_attested_since_poll() {
-        return None;
-    }
-    if key.delegate.is_some() {
-        return according_to(key);
-    }
-    if !key.last_signed.is_empty() {
-        return None;
-    }
-
-    // A companion key appears only in the delegate of another key. So does a new consensus key,
-    // until the next poll.
-    facts
-        .chain_of(key)
-        .keys_listing(key.hash)
-        .find_map(according_to)
-}
-
 /// Says when a pending key becomes active.
-pub(super) fn describe_activation(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<String> {
-    let cycle = activation(facts, key)?.cycle;
+pub(super) fn describe_activation(key: KeyView<'_>) -> Option<String> {
+    let cycle = key.activation()?.cycle;
+    let first_level = key.cycle().and_then(|now| now.first_level_of(cycle));
+
     let mut when = format!("in cycle {cycle}");
-    if let Some((level, (head, _))) = key.activation_level.zip(key.head) {
+    if let Some((level, (head, _))) = first_level.zip(key.head()) {
         let levels_left = u64::from(level.get().saturating_sub(head.get()));
         let time_left = duration(levels_left.saturating_mul(BLOCK_TIME_S));
         when.push_str(&format!(", at level {level}, in about {time_left}"));
@@ -139,15 +110,15 @@ pub(super) fn describe_activation(facts: &IndexedFacts<'_>, key: &KeyFacts) -> O
 }
 
 /// Returns the best evidence of the chain's level, and its age in seconds.
-fn highest_level_seen(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<(Level, u64)> {
+fn highest_level_seen(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<(Level, u64)> {
     // Besides the head from octez-node, we have the levels that any key has signed on this chain,
     // and those that the baker requested too early.
-    let signed = facts.chain_of(key).highest_signed;
+    let signed = facts.highest_signed(key);
     let requested_early = facts
         .rejections_for(key.hash)
         .filter(|requests| requests.last.reason == Reason::BelowFirstLevel)
         .filter_map(|requests| Some((key.requested_level(requests)?, requests.last.age_s)));
 
     // These are `(level, age_s)` pairs, so the highest level wins, with its earliest sighting.
-    requested_early.chain(signed).chain(key.head).max()
+    requested_early.chain(signed).chain(key.head()).max()
 }

@@ -5,21 +5,21 @@
 //! about to be lost and can still be saved, because an urgent problem hides any outage.
 
 use crate::phrasing::count_noun;
-use crate::{Allowance, Allowances, Code, KeyFacts, Problem, Severity, manual};
+use crate::{Allowance, Allowances, BakerFacts, Code, Problem, Severity, manual};
 
 /// From this use of an allowance on, the operator hears about it again. The first alert resolves
 /// itself within minutes, and its repetition a day later would come too late.
 const SECOND_ALERT_PERCENT: u32 = 50;
 
 /// Returns at most one problem, because missed attestations take their DAL slots with them.
-pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
-    let baker = key.baker()?.address;
+pub(super) fn diagnose(baker: &BakerFacts) -> Option<Problem> {
+    let address = baker.address();
     let running_out = |allowance: &Allowance| allowance.is_running_out;
     let is_half_used = |allowance: &Allowance| allowance.used_percent >= SECOND_ALERT_PERCENT;
 
-    if let Some(attestations) = key.allowances.attestations.filter(running_out) {
+    if let Some(attestations) = baker.allowances.attestations.filter(running_out) {
         let diagnosis = format!(
-            "Your baker {baker} keeps missing attestations, and {}",
+            "Your baker {address} keeps missing attestations, and {}",
             consequence(attestations, "attestation", "")
         );
         let fix = format!(
@@ -28,7 +28,7 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
              problem clears about half an hour after the misses stop.",
             manual::page("missed-level")
         );
-        let mut problem = advisory(key, "attestations", diagnosis).with_fix(fix);
+        let mut problem = advisory("attestations", diagnosis).with_fix(fix);
         if is_half_used(&attestations) && !attestations.is_lost {
             problem.severity = Severity::Now;
             problem.is_advisory = false;
@@ -36,25 +36,25 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
         return Some(problem);
     }
 
-    let diagnosis = if key.is_dal_stalled {
+    let diagnosis = if baker.is_dal_stalled {
         format!(
-            "Your baker {baker} has stopped attesting DAL slots, which puts its DAL rewards at risk"
+            "Your baker {address} has stopped attesting DAL slots, which puts its DAL rewards at risk"
         )
     } else {
-        let dal = key.allowances.dal.filter(running_out)?;
+        let dal = baker.allowances.dal.filter(running_out)?;
         format!(
-            "Your baker {baker} keeps missing DAL slots, and {}",
+            "Your baker {address} keeps missing DAL slots, and {}",
             consequence(dal, "DAL", "about ")
         )
     };
 
     // A new topic alerts anew.
-    let aspect = if key.allowances.dal.as_ref().is_some_and(is_half_used) {
+    let aspect = if baker.allowances.dal.as_ref().is_some_and(is_half_used) {
         "dal_half"
     } else {
         "dal"
     };
-    Some(advisory(key, aspect, diagnosis).with_fix(
+    Some(advisory(aspect, diagnosis).with_fix(
         "Check that your DAL node is running and has peers, and that your baker is running and \
          connected to it. A tz4 baker also needs its companion key. This problem clears within 45 \
          minutes once slots are being attested again. If you have turned the DAL off on purpose, \
@@ -62,13 +62,13 @@ pub(super) fn diagnose(key: &KeyFacts) -> Option<Problem> {
     ))
 }
 
-pub(super) fn overdue_nonce(key: &KeyFacts) -> Option<Problem> {
+pub(super) fn overdue_nonce(baker: &BakerFacts) -> Option<Problem> {
     // Without rights, there are no rewards to lose.
-    let (level, left_s) = key.overdue_nonce.filter(|_| !key.has_no_rights)?;
-    let baker = key.baker()?.address;
+    let (level, left_s) = baker.overdue_nonce.filter(|_| !baker.has_no_rights)?;
+    let address = baker.address();
 
     let diagnosis = format!(
-        "Your baker {baker} has not revealed the seed nonce of its block at level {level}, and loses \
+        "Your baker {address} has not revealed the seed nonce of its block at level {level}, and loses \
          this cycle's rewards in about {}",
         count_noun((left_s / 60).max(1), "minute")
     );
@@ -80,15 +80,15 @@ pub(super) fn overdue_nonce(key: &KeyFacts) -> Option<Problem> {
         manual::section("troubleshooting", "A seed nonce is overdue")
     ),
     );
-    Some(problem.with_aspect("nonce").with_key(key.hash))
+    Some(problem.with_aspect("nonce"))
 }
 
-pub(super) fn advisory(key: &KeyFacts, aspect: &'static str, diagnosis: String) -> Problem {
+pub(super) fn advisory(aspect: &'static str, diagnosis: String) -> Problem {
     let problem = Problem {
         is_advisory: true,
         ..Problem::new(Code::Missed, Severity::Soon, diagnosis)
     };
-    problem.with_aspect(aspect).with_key(key.hash)
+    problem.with_aspect(aspect)
 }
 
 fn consequence(allowance: Allowance, reward: &str, qualifier: &str) -> String {

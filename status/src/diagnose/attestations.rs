@@ -3,8 +3,8 @@
 //! A small delegate can go for many minutes without rights, so a pause alone proves nothing. The
 //! evidence comes from the chain monitor, which tracks the delegate's missed levels.
 //!
-//! The chain only provides a *count* of misses (`missed_attestations`, which is `None` without
-//! recent data). The misses are *exact* if the count's latest rise was traced to specific levels. A
+//! The chain only provides a *count* of misses, which is `None` without
+//! recent data. The misses are *exact* if the count's latest rise was traced to specific levels. A
 //! rejected request is *foreign* if it didn't come from the baker.
 //!
 //! There are two judgments. `Activity::of` reacts to the first sign of trouble, because the
@@ -22,7 +22,7 @@ use super::rights;
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::duration;
 use crate::{
-    Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Reason, RejectionStats, Severity,
+    Attribution, BLOCK_TIME_S, Code, Facts, KeyView, Problem, Reason, RejectionStats, Severity,
 };
 
 /// How long a baker can miss its rights before an alert fires. This leaves time for a restart.
@@ -67,11 +67,11 @@ impl Activity {
     /// Returns the first activity that applies. Reasons not to attest come first, because the
     /// delegate's misses then say nothing about this key. Misses come before the last signature,
     /// because a recent signature doesn't show that it reached the chain.
-    pub(crate) fn of(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Self {
+    pub(crate) fn of(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Self {
         if !key.is_expected_to_bake() {
             return Self::Inactive;
         }
-        if key.has_no_rights && key.monitored_signatures().contains_key(&Kind::Attestation) {
+        if key.has_no_rights() && key.monitored_signatures().contains_key(&Kind::Attestation) {
             return Self::WithoutRights;
         }
         if activation_notice(facts, key).is_some() {
@@ -86,7 +86,7 @@ impl Activity {
         Self::from_last_attestation(key)
     }
 
-    fn from_last_attestation(key: &KeyFacts) -> Self {
+    fn from_last_attestation(key: KeyView<'_>) -> Self {
         // A stalled octez-node stops both the baker and the count of misses. We therefore don't
         // believe that a key which normally attests every level has suddenly run out of rights.
         let is_busy = key.attests_most_levels();
@@ -100,11 +100,10 @@ impl Activity {
 }
 
 /// Reports a key that has stopped attesting, or else one that keeps missing some attestations.
-/// `miss_streak` counts the misses since the key last had a clean run.
-pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<Problem> {
     let has_stopped = match Activity::of(facts, key) {
         Activity::Inactive => return None,
-        Activity::WithoutRights => return Some(rights::no_rights(key)),
+        Activity::WithoutRights => return key.delegate().map(rights::no_rights),
         Activity::Stopped => true,
         // An observation period is shorter than a prolonged gap, so the first level is probably
         // wrong.
@@ -120,7 +119,11 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Probl
         }
     };
 
-    let misses = if sees_chain(key) { key.miss_streak } else { 0 };
+    let misses = if sees_chain(key) {
+        key.misses().streak.count
+    } else {
+        0
+    };
     let is_outage = has_stopped && is_gap_prolonged(facts, key) && !has_skipped_one_right(key);
     let should_alert = misses >= ALERT_MISSES || is_outage;
     let severity = if should_alert {
@@ -143,40 +146,46 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Probl
 }
 
 /// A key that may not sign yet isn't the baker's fault, and the reason could be another signer.
-fn advice_while_waiting(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<String> {
+fn advice_while_waiting(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<String> {
     activation_notice(facts, key).map(|notice| format!("The key {notice}."))
 }
 
 /// Returns whether octez-node has recently reported the count of misses.
-const fn sees_chain(key: &KeyFacts) -> bool {
-    key.missed_attestations.is_some()
+fn sees_chain(key: KeyView<'_>) -> bool {
+    key.misses().count.is_some()
 }
 
-fn is_gap_prolonged(facts: &Facts, key: &KeyFacts) -> bool {
+/// Returns whether the leader lacks that count too. If it sends us no records, as during an upgrade,
+/// it may well know that the key is retired or has no rights, and alerts by itself otherwise.
+fn is_unchecked(key: KeyView<'_>) -> bool {
+    key.has_records && !sees_chain(key)
+}
+
+fn is_gap_prolonged(facts: &Facts, key: KeyView<'_>) -> bool {
     attestation_gap_s(key) >= facts.minutes_to_seconds(ALERT_MINUTES)
 }
 
 /// Returns whether the chain shows only one right since the key's last attestation. A healthy baker
 /// skips one now and then, and a small one may have no other for many minutes.
-fn has_skipped_one_right(key: &KeyFacts) -> bool {
+fn has_skipped_one_right(key: KeyView<'_>) -> bool {
     sees_chain(key)
         && is_tracked_since_attesting(key)
-        && last_level(key).is_some_and(|last| key.recent_misses.has_single_miss_after(last))
+        && last_level(key).is_some_and(|last| key.misses().recent.has_single_miss_after(last))
 }
 
 /// Without the chain, a long pause has to be treated as an outage.
-fn is_presumed_stopped(facts: &Facts, key: &KeyFacts) -> bool {
+fn is_presumed_stopped(facts: &Facts, key: KeyView<'_>) -> bool {
     let has_signed = !key.monitored_signatures().is_empty();
-    !sees_chain(key) && has_signed && is_gap_prolonged(facts, key)
+    is_unchecked(key) && has_signed && is_gap_prolonged(facts, key)
 }
 
 /// For a key that attests most levels, one minute is already long enough for a warning.
-fn is_busy_key_presumed_stopped(facts: &Facts, key: &KeyFacts) -> bool {
+fn is_busy_key_presumed_stopped(facts: &Facts, key: KeyView<'_>) -> bool {
     let has_paused = attestation_gap_s(key) >= facts.minutes_to_seconds(1);
-    !sees_chain(key) && key.attests_most_levels() && has_paused
+    is_unchecked(key) && key.attests_most_levels() && has_paused
 }
 
-fn advice_for_misses(facts: &Facts, key: &KeyFacts) -> &'static str {
+fn advice_for_misses(facts: &Facts, key: KeyView<'_>) -> &'static str {
     let has_failed = facts.rejections_for(key.hash).any(|requests| {
         requests.last.reason.is_failure()
             && requests.last.age_s < facts.minutes_to_seconds(FAILURE_MINUTES)
@@ -207,17 +216,17 @@ fn advice_for_misses(facts: &Facts, key: &KeyFacts) -> &'static str {
 }
 
 /// Returns whether a key has been quiet for longer than a lack of rights is known to explain.
-pub(crate) fn is_overdue(key: &KeyFacts) -> bool {
+pub(crate) fn is_overdue(key: KeyView<'_>) -> bool {
     Activity::from_last_attestation(key) == Activity::Unconfirmed
         && (key.attests_most_levels() || !has_recent_miss_check(key))
 }
 
 /// Returns whether a key has been attesting normally since its last miss.
-pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
-    let Some(missed) = key.recent_misses.newest() else {
+pub(crate) fn has_resumed(facts: &Facts, key: KeyView<'_>) -> bool {
+    let Some(missed) = key.misses().recent.newest() else {
         return false;
     };
-    let is_attesting = key.recent_misses.is_exact()
+    let is_attesting = key.misses().recent.is_exact()
         && last_level(key) > Some(missed)
         && Activity::from_last_attestation(key) != Activity::Unconfirmed
         && rejections_since_attesting(facts, key).all(may_be_foreign);
@@ -230,7 +239,7 @@ pub(crate) fn has_resumed(facts: &Facts, key: &KeyFacts) -> bool {
 }
 
 /// Returns whether the recent misses lie in one run of several unsigned levels.
-fn was_single_outage(key: &KeyFacts, last_miss: Level) -> bool {
+fn was_single_outage(key: KeyView<'_>, last_miss: Level) -> bool {
     let attested = key.attested_levels.iter();
     let Some(attested_before) = attested.filter(|level| **level <= last_miss).max() else {
         // A node that has restarted since then can't tell what was signed.
@@ -239,14 +248,16 @@ fn was_single_outage(key: &KeyFacts, last_miss: Level) -> bool {
 
     last_miss.get().abs_diff(attested_before.get()) >= WARNING_MISSES
         && key
-            .recent_misses
+            .misses()
+            .recent
             .levels()
             .all(|missed| missed > *attested_before)
 }
 
 /// Counts the attestations after `last_miss` that the latest count of misses already covers.
-fn confirmed_attestations_since(key: &KeyFacts, last_miss: Level) -> usize {
-    let (Some((head, head_age_s)), Some(check_age_s)) = (key.head, key.miss_check_age_s) else {
+fn confirmed_attestations_since(key: KeyView<'_>, last_miss: Level) -> usize {
+    let (Some((head, head_age_s)), Some(check_age_s)) = (key.head(), key.misses().check_age_s)
+    else {
         return 0;
     };
 
@@ -263,7 +274,7 @@ fn confirmed_attestations_since(key: &KeyFacts, last_miss: Level) -> usize {
 }
 
 /// Says how long a key has gone without attesting, and what the chain shows.
-pub(crate) fn describe_attestation_gap(key: &KeyFacts) -> String {
+pub(crate) fn describe_attestation_gap(key: KeyView<'_>) -> String {
     let evidence = if sees_chain(key) {
         "the chain shows that it had rights"
     } else {
@@ -277,14 +288,15 @@ pub(crate) fn describe_attestation_gap(key: &KeyFacts) -> String {
 }
 
 /// Returns whether the chain monitor has checked the key's misses in the last three levels.
-pub(crate) fn has_recent_miss_check(key: &KeyFacts) -> bool {
-    key.miss_check_age_s
+pub(crate) fn has_recent_miss_check(key: KeyView<'_>) -> bool {
+    key.misses()
+        .check_age_s
         .is_some_and(|age_s| age_s <= THREE_LEVELS_S)
 }
 
 /// Describes a stopped key. The advice blames the baker only after ruling out that its requests are
 /// arriving and being turned down.
-fn stopped(facts: &IndexedFacts<'_>, key: &KeyFacts, severity: Severity) -> Problem {
+fn stopped(facts: &IndexedFacts<'_>, key: KeyView<'_>, severity: Severity) -> Problem {
     let problem = Problem::new(Code::BakerSilent, severity, describe_attestation_gap(key));
     if let Some(advice) = advice_while_waiting(facts, key) {
         return problem.with_fix(advice);
@@ -318,7 +330,7 @@ fn stopped(facts: &IndexedFacts<'_>, key: &KeyFacts, severity: Severity) -> Prob
 
 /// Returns the level and age of the last attestation on the monitored chain. A key that can't
 /// attest, or never has, might be meant only for blocks, so any signature counts for it.
-fn last_attestation(key: &KeyFacts) -> Option<(Level, u64)> {
+fn last_attestation(key: KeyView<'_>) -> Option<(Level, u64)> {
     let signatures = key.monitored_signatures();
     signatures
         .get(&Kind::Attestation)
@@ -327,38 +339,40 @@ fn last_attestation(key: &KeyFacts) -> Option<(Level, u64)> {
         .copied()
 }
 
-fn last_level(key: &KeyFacts) -> Option<Level> {
+fn last_level(key: KeyView<'_>) -> Option<Level> {
     last_attestation(key).map(|(level, _)| level)
 }
 
 /// Returns how long a key has gone without attesting.
-pub(crate) fn attestation_gap_s(key: &KeyFacts) -> u64 {
+pub(crate) fn attestation_gap_s(key: KeyView<'_>) -> u64 {
     last_attestation(key).map_or(key.enrollment_age_s, |(_, age_s)| age_s)
 }
 
-fn has_missed_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
+fn has_missed_since_attesting(facts: &Facts, key: KeyView<'_>) -> bool {
     // Comparing levels gives the right answer however late octez-node reports a miss.
-    if key.recent_misses.newest() > last_level(key) {
+    if key.misses().recent.newest() > last_level(key) {
         return true;
     }
-    !key.recent_misses.is_exact() && count_rose_since_attesting(facts, key)
+    !key.misses().recent.is_exact() && count_rose_since_attesting(facts, key)
 }
 
 /// The fallback for when the leader knows that the count rose, but not at which levels.
-fn count_rose_since_attesting(facts: &Facts, key: &KeyFacts) -> bool {
+fn count_rose_since_attesting(facts: &Facts, key: KeyView<'_>) -> bool {
     // A miss that is counted right after the last attestation could be that attestation itself.
     // The margin is 15 seconds, written as part of a minute because tests shorten minutes.
     let margin_s = facts.minutes_to_seconds(1).div_ceil(4);
     sees_chain(key)
         && key
-            .last_miss_age_s
+            .misses()
+            .last_age_s
             .is_some_and(|miss_age_s| miss_age_s.saturating_add(margin_s) < attestation_gap_s(key))
 }
 
-fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
-    let has_recent_misses = sees_chain(key) && key.miss_streak > 0;
+fn is_degraded(facts: &Facts, key: KeyView<'_>) -> bool {
+    let has_recent_misses = sees_chain(key) && key.misses().streak.count > 0;
     let was_last_missed = key
-        .recent_misses
+        .misses()
+        .recent
         .newest()
         .is_some_and(|missed| Some(missed) == last_level(key));
     let was_refused =
@@ -372,9 +386,9 @@ fn is_degraded(facts: &Facts, key: &KeyFacts) -> bool {
 /// is meant to cause them.
 fn rejections_since_attesting<'a>(
     facts: &'a Facts,
-    key: &'a KeyFacts,
+    key: KeyView<'a>,
 ) -> impl Iterator<Item = &'a RejectionStats> {
-    facts.rejections_for(key.hash).filter(|requests| {
+    facts.rejections_for(key.hash).filter(move |requests| {
         // Compare ages if a request was malformed, implausibly high or possibly for another chain.
         let is_newer = match key.requested_level(requests) {
             Some(level) => Some(level) > last_level(key),
@@ -388,10 +402,11 @@ fn rejections_since_attesting<'a>(
 
 /// Returns whether the chain monitor's data covers the whole pause since the last attestation. Only
 /// then does the absence of misses show that the key had no rights.
-fn is_tracked_since_attesting(key: &KeyFacts) -> bool {
+fn is_tracked_since_attesting(key: KeyView<'_>) -> bool {
     has_recent_miss_check(key)
         && key
-            .recent_misses
+            .misses()
+            .recent
             .tracked_since
             .is_some_and(|since| Some(since) <= last_level(key))
 }

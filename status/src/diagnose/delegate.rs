@@ -11,19 +11,19 @@ use tezos::{ChainId, OperationName, PublicKeyHash};
 use super::migration::{IF_KEYS_ARE_NEW, phase};
 use crate::phrasing::{capitalize, duration};
 use crate::{
-    BLOCK_TIME_S, Code, DelegateKey, Facts, KeyFacts, Phase, Problem, Rival, Severity, Verdict,
+    BLOCK_TIME_S, Code, DelegateKey, Facts, KeyView, Phase, Problem, Rival, Severity, Verdict,
     manual,
 };
 
 /// Reports the other keys that this key's delegate needs and the cluster can't use.
-pub(super) fn diagnose_needed_keys(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
-    let Some((delegate, chain)) = key.delegate.as_ref().zip(key.chain) else {
+pub(super) fn diagnose_needed_keys(facts: &Facts, key: KeyView<'_>) -> Vec<Problem> {
+    let Some((delegate, chain)) = key.registration().zip(key.chain) else {
         return Vec::new();
     };
 
     // A manager key that is only here for voting doesn't imply that its delegate bakes here.
     let is_in_use = key.is_expected_to_bake()
-        || key.activation_cycle().is_some()
+        || key.activation().is_some()
         || key.last_attestation_age_s().is_some();
     if !is_in_use || !key.enabled || key.policy.kinds.is_empty() {
         return Vec::new();
@@ -129,10 +129,9 @@ fn needed_key(
     Some(problem(&format!("is not allowed to sign on {chain}")).with_command(IF_SAFE, command))
 }
 
-pub(super) fn deactivated(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn deactivated(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     let address = key
-        .delegate
-        .as_ref()
+        .registration()
         .filter(|delegate| delegate.is_deactivated)?
         .address;
 
@@ -166,8 +165,12 @@ pub(super) fn deactivated(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 }
 
 /// This is as serious as a pending key that isn't enrolled, which is what it probably hides.
-pub(super) fn unreadable_keys(key: &KeyFacts) -> Option<Problem> {
-    let error = key.delegate_keys_error.as_ref().filter(|_| key.enabled)?;
+pub(super) fn unreadable_keys(key: KeyView<'_>) -> Option<Problem> {
+    let error = key
+        .delegate()?
+        .keys_error
+        .as_ref()
+        .filter(|_| key.enabled)?;
 
     let diagnosis = "Quorate cannot tell which keys your baker needs";
     let problem = Problem::new(Code::NotWatched, Severity::Soon, diagnosis);
@@ -178,14 +181,15 @@ pub(super) fn unreadable_keys(key: &KeyFacts) -> Option<Problem> {
     )
 }
 
-pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
-    let (protocol, first) = key.upcoming_protocol.as_ref()?;
-    if !key.enabled || is_known_protocol(protocol) {
+pub(super) fn unknown_protocol(facts: &Facts) -> Option<Problem> {
+    let chain = facts.chain.as_ref()?;
+    let (protocol, first) = chain.upcoming_protocol.as_ref()?;
+    if is_known_protocol(protocol) || !facts.enabled_keys().any(KeyView::is_on_monitored_chain) {
         return None;
     }
 
-    let head = key.head.map_or(0, |(level, _)| level.get());
-    let levels_left = first.get().saturating_sub(head);
+    let (head, _) = chain.head;
+    let levels_left = first.get().saturating_sub(head.get());
     let time_left = duration(u64::from(levels_left).saturating_mul(BLOCK_TIME_S));
 
     let diagnosis = format!(
@@ -200,7 +204,7 @@ pub(super) fn unknown_protocol(key: &KeyFacts) -> Option<Problem> {
     )
 }
 
-pub(super) fn cannot_vote(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn cannot_vote(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     // Most hardware signers can't sign operations, whatever the policy allows.
     if !key.enabled || facts.is_in_device(&key.hash) {
         return None;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::finish_recovery_advice;
-use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
+use crate::{Code, Facts, KeyView, Problem, Severity, manual};
 
 /// Diagnoses every key except those in `explained`, which already have a root cause.
 pub(super) fn diagnose(
@@ -21,8 +21,7 @@ pub(super) fn diagnose(
     explained: &BTreeSet<PublicKeyHash>,
 ) -> Vec<Problem> {
     let mut problems: Vec<_> = facts
-        .enrolled
-        .values()
+        .all_keys()
         .filter_map(|key| unfinished_recovery(facts, key))
         .collect();
     let unfinished = problems.iter().filter_map(|problem| problem.key);
@@ -32,7 +31,7 @@ pub(super) fn diagnose(
     problems
 }
 
-fn unfinished_recovery(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+fn unfinished_recovery(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     let own_key = key.policy.authorized_keys.first()?;
     if !key.policy.is_placeholder_for(own_key) || own_key.hash() != key.hash {
         return None;
@@ -67,14 +66,14 @@ fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>
     }
 
     let keys: Vec<_> = facts
-        .enrolled
-        .values()
+        .all_keys()
         .filter(|key| !explained.contains(&key.hash))
         .collect();
 
     // If the chain says that the delegate needs a key, that is the most useful diagnosis for it.
     let mut needed: Vec<_> = keys
         .iter()
+        .copied()
         .flat_map(|key| delegate::diagnose_needed_keys(facts, key))
         .collect();
     needed.retain(|problem| problem.key.is_some_and(|key| !explained.contains(&key)));
@@ -82,6 +81,7 @@ fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>
 
     let mut problems: Vec<_> = keys
         .iter()
+        .copied()
         .filter(|key| !needed_keys.contains(&key.hash))
         .filter_map(|key| Some(root_cause(facts, key)?.with_key(key.hash)))
         .collect();
@@ -106,14 +106,20 @@ fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>
     problems.extend(registration::diagnose(facts, &keys));
     problems.extend(
         keys.iter()
-            .filter_map(|key| refusals::spending_attempt(facts, key)),
+            .copied()
+            .filter_map(|key| refusals::spending_attempt(facts, &key)),
     );
     problems.extend(readiness::diagnose(facts));
-    problems.extend(keys.iter().flat_map(|key| losses::diagnose(facts, key)));
-    problems.extend(keys.iter().find_map(|key| delegate::unreadable_keys(key)));
-    problems.extend(keys.iter().find_map(|key| delegate::unknown_protocol(key)));
     problems.extend(
         keys.iter()
+            .copied()
+            .flat_map(|key| losses::diagnose(facts, key)),
+    );
+    problems.extend(keys.iter().copied().find_map(delegate::unreadable_keys));
+    problems.extend(delegate::unknown_protocol(facts));
+    problems.extend(
+        keys.iter()
+            .copied()
             .filter_map(|key| delegate::cannot_vote(facts, key)),
     );
     problems
@@ -124,7 +130,7 @@ fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>
 /// The checks go from cause to effect. A key that is disabled, unusable, deactivated or without its
 /// consensus key also shows up as refusals or missed attestations, so those come last. Between the
 /// two, the more severe wins, and a tie goes to the refusal because it explains the misses.
-fn root_cause(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
+fn root_cause(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<Problem> {
     let refusal = facts
         .rejections_for(key.hash)
         .filter_map(|requests| refusals::diagnose(facts, requests))
@@ -163,8 +169,7 @@ fn root_cause(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
 
 fn no_enabled_key(facts: &Facts) -> Problem {
     let last_used = facts
-        .enrolled
-        .values()
+        .all_keys()
         .min_by_key(|key| key.last_signature_age_s().unwrap_or(u64::MAX));
     if let Some(key) = last_used {
         // After a recovery, nothing tells the baker's key from a retired one.
@@ -196,7 +201,7 @@ fn no_enabled_key(facts: &Facts) -> Problem {
 /// Reports a disabled key, unless it appears to have been retired or migrated on purpose.
 fn disabled_in_use(
     facts: &IndexedFacts<'_>,
-    key: &KeyFacts,
+    key: KeyView<'_>,
     is_requested: bool,
 ) -> Option<Problem> {
     // Our advice is to enable the key, which risks double signing while another cluster claims it.
@@ -217,34 +222,12 @@ fn disabled_in_use(
 }
 
 /// Returns whether the key's delegate has switched to another key.
-fn is_replaced(facts: &IndexedFacts<'_>, key: &KeyFacts) -> bool {
-    let Some(delegate) = &key.delegate else {
-        // We never learn the delegate of a companion key, and forget that of a disabled key when
-        // all nodes restart. The enabled keys' delegates then show whether it is still needed.
-        if key.policy.role != KeyRole::Baker {
-            let chain = facts.chain_of(key);
-            return !chain.delegates.is_empty() && !chain.any_delegate_signs_with(key.hash);
-        }
-
-        let mut delegates = facts
-            .keys_of(key.hash)
-            .filter(|other| other.enabled && other.chain == key.chain)
-            .filter_map(|other| other.delegate.as_ref())
-            .peekable();
-        return delegates.peek().is_some()
-            && delegates.all(|delegate| !delegate.signs_with(key.hash));
-    };
-    if !delegate.signs_with(key.hash) {
-        return true;
+fn is_replaced(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> bool {
+    match key.confirmed_baker() {
+        Some(baker) => !baker.registration.signs_with(key.hash),
+        // We forget the baker of a replaced key when all nodes restart, and none lists it again.
+        None => key.policy.role != KeyRole::Baker && facts.has_compared(key),
     }
-
-    // The chain monitor doesn't refresh a disabled key's delegate, so the key list may be outdated.
-    // A later attestation by another of the delegate's keys also shows that it has switched.
-    facts
-        .keys_of(delegate.address)
-        .filter(|other| other.is_expected_to_bake())
-        .filter_map(KeyFacts::last_attestation_age_s)
-        .any(|age_s| Some(age_s) < key.last_signature_age_s())
 }
 
 fn has_rival(facts: &Facts, key: PublicKeyHash) -> bool {
@@ -289,12 +272,13 @@ fn unusable(facts: &Facts, key: PublicKeyHash) -> Problem {
 }
 
 /// Reports that no enabled key has ever signed, although none is waiting to become active.
-fn never_requested(facts: &IndexedFacts<'_>, keys: &[&KeyFacts]) -> Option<Problem> {
+fn never_requested(facts: &IndexedFacts<'_>, keys: &[KeyView<'_>]) -> Option<Problem> {
     let are_unused = keys
         .iter()
+        .copied()
         .filter(|key| key.enabled)
         .all(|key| key.last_signed.is_empty() && activation_notice(facts, key).is_none());
-    if !are_unused || !keys.iter().any(|key| key.is_expected_to_bake()) {
+    if !are_unused || !keys.iter().copied().any(|key| key.is_expected_to_bake()) {
         return None;
     }
 

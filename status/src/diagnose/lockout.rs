@@ -12,12 +12,12 @@ use super::attestations::{Activity, THREE_LEVELS_S, has_recent_miss_check};
 use super::migration;
 use super::refusals::{REPEATED, ROUNDING_S, has_expired, is_resolved};
 use crate::indexed_facts::IndexedFacts;
-use crate::{Attribution, BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, RejectionStats, Severity};
+use crate::{Attribution, BLOCK_TIME_S, Code, Facts, KeyView, Problem, RejectionStats, Severity};
 
 /// How long a companion key counts as in use after a signature.
 const IN_USE_S: u64 = 3600;
 
-pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<Problem> {
     let requests = facts
         .rejections_from_anyone()
         .filter(|requests| requests.requested_key == key.hash)
@@ -54,7 +54,7 @@ fn keep_failing_to_authenticate(facts: &Facts, requests: &RejectionStats) -> boo
         && !is_resolved(facts, requests)
 }
 
-fn is_corroborated(facts: &IndexedFacts<'_>, key: &KeyFacts, requests: &RejectionStats) -> bool {
+fn is_corroborated(facts: &IndexedFacts<'_>, key: KeyView<'_>, requests: &RejectionStats) -> bool {
     let activity = Activity::of(facts, key);
     let signature_age_s = key.last_signature_age_s();
 
@@ -79,7 +79,7 @@ fn is_corroborated(facts: &IndexedFacts<'_>, key: &KeyFacts, requests: &Rejectio
 /// Returns whether the key's real baker had no reason to send these requests.
 fn had_nothing_to_sign(
     facts: &IndexedFacts<'_>,
-    key: &KeyFacts,
+    key: KeyView<'_>,
     requests: &RejectionStats,
 ) -> bool {
     if key.policy.role == KeyRole::Companion {
@@ -97,7 +97,7 @@ fn had_nothing_to_sign(
         | Activity::Signing
         | Activity::Unconfirmed => {
             has_recent_miss_check(key)
-                && key.miss_check_age_s.is_some_and(|age_s| {
+                && key.misses().check_age_s.is_some_and(|age_s| {
                     age_s.saturating_add(THREE_LEVELS_S) <= requests.streak_age_s
                 })
         }
@@ -105,17 +105,16 @@ fn had_nothing_to_sign(
 }
 
 /// A baker needs its companion key only right after its consensus key has signed.
-fn is_companion_idle(facts: &Facts, companion: &KeyFacts) -> bool {
+fn is_companion_idle(facts: &Facts, companion: KeyView<'_>) -> bool {
     // Without the chain monitor, any baking key could be that consensus key.
-    let may_share_delegate = |key: &KeyFacts| {
-        let delegate = key.delegate.as_ref();
+    let may_share_delegate = |key: KeyView<'_>| {
+        let delegate = key.registration();
         delegate.is_none_or(|delegate| delegate.signs_with(companion.hash))
     };
-    let age_s = |key: &KeyFacts| key.last_signature_age_s().unwrap_or(u64::MAX);
+    let age_s = |key: KeyView<'_>| key.last_signature_age_s().unwrap_or(u64::MAX);
     let consensus_age_s = facts
-        .enrolled
-        .values()
-        .filter(|key| key.is_expected_to_bake() && may_share_delegate(key))
+        .all_keys()
+        .filter(|key| key.is_expected_to_bake() && may_share_delegate(*key))
         .map(age_s)
         .min();
 

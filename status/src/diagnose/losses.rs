@@ -7,7 +7,8 @@
 use super::attestations::{ALERT_MINUTES, ALERT_MISSES, WARNING_MISSES};
 use super::delegate::diagnose_needed_keys;
 use super::{allowance, rights};
-use crate::{Code, Facts, KeyFacts, Problem, Severity, manual};
+use crate::indexed_facts::IndexedFacts;
+use crate::{BakerFacts, Code, Facts, KeyView, Problem, Severity, manual};
 
 /// Every baker loses a block now and then, but not this many in a row.
 const ALERT_BLOCKS: u32 = 3;
@@ -15,23 +16,30 @@ const ALERT_BLOCKS: u32 = 3;
 /// be weeks away.
 const REPORTED_MINUTES: u64 = 24 * 60;
 
-pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Vec<Problem> {
+pub(super) fn diagnose<'a>(facts: &IndexedFacts<'a>, key: KeyView<'a>) -> Vec<Problem> {
     // Disabling a key is how an operator says that its baker is no longer our concern.
     if !key.enabled {
         return Vec::new();
     }
 
-    lost_blocks(facts, key)
+    let mut problems = Vec::from_iter(lost_blocks(facts, key));
+    let Some(baker) = facts.baker_shown_under(key) else {
+        return problems;
+    };
+
+    // A new baker may still be gathering its stake.
+    let has_attested = key.last_attestation_age_s().is_some();
+    let of_baker = missed_by_other_signer(facts, baker, key)
         .into_iter()
-        .chain(missed_by_other_signer(facts, key))
-        .chain(allowance::overdue_nonce(key))
-        .chain(allowance::diagnose(key))
-        .chain(rights::low_power(key))
-        .chain(uncounted(key))
-        .collect()
+        .chain(allowance::overdue_nonce(baker))
+        .chain(allowance::diagnose(baker))
+        .chain(rights::low_power(baker).filter(|_| has_attested));
+    problems.extend(of_baker.map(|problem| problem.with_key(key.hash)));
+    problems.extend(uncounted(baker));
+    problems
 }
 
-fn lost_blocks(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+fn lost_blocks(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     let (lost, age_s) = key.lost_blocks.as_ref()?;
     if lost.in_a_row == 0 || *age_s >= facts.minutes_to_seconds(REPORTED_MINUTES) {
         return None;
@@ -65,10 +73,11 @@ fn lost_blocks(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     )
 }
 
-fn missed_by_other_signer(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
-    let misses = key
-        .baker_misses
-        .filter(|misses| misses.count >= WARNING_MISSES)?;
+fn missed_by_other_signer(facts: &Facts, baker: &BakerFacts, key: KeyView<'_>) -> Option<Problem> {
+    let misses = baker.misses.streak;
+    if baker.signer.is_some() || baker.misses.count.is_none() || misses.count < WARNING_MISSES {
+        return None;
+    }
 
     // If the active key belongs in this cluster, its absence is the root cause.
     if diagnose_needed_keys(facts, key)
@@ -88,18 +97,19 @@ fn missed_by_other_signer(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 
     let diagnosis = format!(
         "Your baker {} has recently missed {} attestations, for which another signer is responsible",
-        misses.baker, misses.count
+        baker.address(),
+        misses.count
     );
     let problem = Problem::new(Code::Missed, severity, diagnosis).with_fix(
         "Its active key is not enabled in this cluster. Check that your baker and its current \
          signer are running, and that the baker's command line still includes that key. This \
          problem clears after three minutes without a miss.",
     );
-    Some(problem.with_aspect("other_signer").with_key(key.hash))
+    Some(problem.with_aspect("other_signer"))
 }
 
-fn uncounted(key: &KeyFacts) -> Option<Problem> {
-    if !key.has_lost_miss_count {
+fn uncounted(baker: &BakerFacts) -> Option<Problem> {
+    if !baker.has_lost_miss_count {
         return None;
     }
 

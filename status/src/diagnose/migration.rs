@@ -3,10 +3,10 @@
 
 use rules::state::KeyRole;
 
-use super::activation::{activation, describe_activation};
+use super::activation::describe_activation;
 use super::registration::is_unregistered;
 use crate::indexed_facts::IndexedFacts;
-use crate::{Code, Delegate, Facts, KeyFacts, Phase, Problem, Severity};
+use crate::{Code, Delegate, Facts, KeyView, Phase, Problem, Severity};
 
 /// The first half of the advice in [`Phase::Unknown`].
 pub(super) const IF_KEYS_ARE_NEW: &str = "If this cluster's keys are new, keep your current signer \
@@ -25,24 +25,23 @@ pub(super) fn phase(facts: &Facts, delegate: &Delegate) -> Phase {
         return phase;
     }
 
-    let ours = Vec::from_iter(facts.enabled_keys().filter_map(KeyFacts::to_own_key));
+    let ours = Vec::from_iter(facts.enabled_keys().filter_map(|key| key.to_own_key()));
     Phase::of(&ours, delegate.address, &delegate.keys)
 }
 
 pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Option<Problem> {
     // This problem describes the whole cluster, so no key may be baking for any delegate. And if
     // one has been stopped, advice to keep another signer running could be dangerous.
-    let is_in_use = |key: &KeyFacts| {
-        let is_active = key.is_expected_to_bake()
-            && !is_unregistered(facts, key)
-            && activation(facts, key).is_none();
+    let is_in_use = |key: KeyView<'_>| {
+        let is_active =
+            key.is_expected_to_bake() && !is_unregistered(facts, key) && key.activation().is_none();
         is_active || !key.last_signed.is_empty() || key.other_signer.is_some()
     };
-    if facts.enrolled.values().any(is_in_use) {
+    if facts.all_keys().any(is_in_use) {
         return None;
     }
 
-    let delegate = facts.enabled_keys().find_map(KeyFacts::baker)?;
+    let delegate = &facts.enabled_keys().find_map(KeyView::baker)?.registration;
     match phase(facts, delegate) {
         Phase::Unregistered => Some(unregistered(facts)),
         // The companion key is registered first, so it can be the only pending one.
@@ -59,7 +58,7 @@ fn pending(facts: &IndexedFacts<'_>) -> Option<Problem> {
     let when = facts
         .enabled_keys()
         .filter(|key| key.policy.role != KeyRole::Companion)
-        .find_map(|key| describe_activation(facts, key))?;
+        .find_map(|key| describe_activation(key))?;
 
     let diagnosis = format!("Your baker switches to its new keys {when}");
     Some(

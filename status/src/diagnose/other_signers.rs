@@ -8,15 +8,15 @@ use tezos::PublicKeyHash;
 use crate::phrasing::{capitalize, duration};
 use crate::rivals::KEEP_ONE_CLUSTER;
 use crate::{
-    Code, Facts, KeyFacts, LookBackObstacle, OtherSignerProof, Problem, Rival, Severity, Verdict,
+    Code, Facts, KeyView, LookBackObstacle, OtherSignerProof, Problem, Rival, Severity, Verdict,
     manual,
 };
 
-pub(super) fn diagnose(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+pub(super) fn diagnose(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     if let Some((proof, age_s)) = &key.other_signer {
         return Some(proof_problem(facts, key, proof, *age_s));
     }
-    if key.denunciations == 0 {
+    if key.delegate()?.denunciations == 0 {
         return None;
     }
 
@@ -46,7 +46,7 @@ pub(super) fn rival_problem(rival: &Rival, severity: Severity) -> Problem {
         .with_key(rival.key)
 }
 
-fn proof_problem(facts: &Facts, key: &KeyFacts, proof: &OtherSignerProof, age_s: u64) -> Problem {
+fn proof_problem(facts: &Facts, key: KeyView<'_>, proof: &OtherSignerProof, age_s: u64) -> Problem {
     let hash = key.hash;
     if key.enabled {
         return still_enabled(key, proof, age_s);
@@ -86,7 +86,7 @@ fn proof_problem(facts: &Facts, key: &KeyFacts, proof: &OtherSignerProof, age_s:
 }
 
 /// The command that disables the key has either not been committed yet, or has been lost.
-fn still_enabled(key: &KeyFacts, proof: &OtherSignerProof, age_s: u64) -> Problem {
+fn still_enabled(key: KeyView<'_>, proof: &OtherSignerProof, age_s: u64) -> Problem {
     let hash = key.hash;
     let diagnosis = format!(
         "{hash} is enabled, although another signer used it at level {}, {} ago",

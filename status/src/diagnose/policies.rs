@@ -2,7 +2,7 @@
 //!
 //! These are only notes, because the operator may have chosen them on purpose.
 
-use crate::{Code, Facts, KeyFacts, Problem, Severity};
+use crate::{Code, Facts, KeyView, Problem, Severity};
 
 pub(super) fn diagnose(facts: &Facts) -> impl Iterator<Item = Problem> {
     facts.enabled_keys().filter_map(|key| {
@@ -13,7 +13,7 @@ pub(super) fn diagnose(facts: &Facts) -> impl Iterator<Item = Problem> {
     })
 }
 
-fn open_key(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
+fn open_key(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     let hash = key.hash;
     // The shares of a threshold key authenticate each request themselves.
     let is_protected = facts.is_loopback_only || facts.shared_keys.contains(&hash);

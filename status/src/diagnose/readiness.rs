@@ -5,16 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use super::activation::activation;
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::join_with_and;
-use crate::{Code, KeyFacts, Problem, Severity};
+use crate::{Code, KeyView, Problem, Severity};
 
 /// Returns one problem for each group of keys that become active together.
 pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for key in facts.enabled_keys().filter(|key| !key.is_baker_ready) {
-        if let Some(activation) = activation(facts, key) {
+        if let Some(activation) = key.activation() {
             groups.entry(activation).or_default().push(key);
         }
     }
@@ -25,13 +24,13 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
         .collect()
 }
 
-fn not_ready(facts: &IndexedFacts<'_>, cycle: u32, keys: &[&KeyFacts]) -> Option<Problem> {
+fn not_ready(facts: &IndexedFacts<'_>, cycle: u32, keys: &[KeyView<'_>]) -> Option<Problem> {
     let first = keys.first()?;
 
     // A Mainnet cycle lasts a day. If the current one is unknown, it could be the last.
     let has_time = first
-        .cycle
-        .is_some_and(|current| cycle.saturating_sub(current) > 1);
+        .cycle()
+        .is_some_and(|current| cycle.saturating_sub(current.number) > 1);
     let severity = if has_time {
         Severity::Later
     } else {

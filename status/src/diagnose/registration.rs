@@ -3,50 +3,36 @@
 //! The chain lists a delegate's keys, but can't say which delegate a key belongs to. We can
 //! therefore compare a key only with the delegates that the cluster already knows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use rules::state::KeyRole;
 use tezos::{Curve, PublicKeyHash};
 
 use crate::indexed_facts::IndexedFacts;
-use crate::{Code, DelegateKey, KeyFacts, Problem, Severity, manual};
+use crate::{Code, DelegateKey, KeyView, Problem, Severity, manual};
 
 /// Returns whether a key is still waiting to be registered.
-pub(crate) fn is_unregistered(facts: &IndexedFacts<'_>, key: &KeyFacts) -> bool {
+pub(crate) fn is_unregistered(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> bool {
     // A key that has attested was registered, if perhaps by a delegate that we don't know.
-    let has_delegate = key.delegate.is_some() || key.last_attestation_age_s().is_some();
-    if !key.enabled || key.policy.role == KeyRole::Baker || has_delegate {
-        return false;
-    }
-
-    // Disabled keys don't count, because the chain monitor no longer refreshes their delegates.
-    let chain = facts.chain_of(key);
-    chain.has_key_list && !chain.keys_listing(key.hash).any(|other| other.enabled)
+    let has_delegate = key.confirmed_baker().is_some() || key.last_attestation_age_s().is_some();
+    key.enabled && key.policy.role != KeyRole::Baker && !has_delegate && facts.has_compared(key)
 }
 
-/// Reports the unregistered companions among `keys`, if a delegate on their chain needs one.
-pub(super) fn diagnose(facts: &IndexedFacts<'_>, keys: &[&KeyFacts]) -> Vec<Problem> {
+/// Reports the unregistered companions among `keys`, if a baker needs one.
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, keys: &[KeyView<'_>]) -> Vec<Problem> {
     let enabled = facts.enabled_keys().map(|key| key.hash).collect();
-    let mut lone_key_by_chain = BTreeMap::new();
+    let lone_key = facts.bakers.values().find_map(|baker| {
+        let consensus = key_without_companion(&baker.registration.keys, &enabled)?;
+        Some((baker.address(), consensus))
+    });
+    let Some((baker, consensus)) = lone_key else {
+        return Vec::new();
+    };
 
-    let mut problems = Vec::new();
-    for key in keys {
-        if key.policy.role != KeyRole::Companion || !is_unregistered(facts, key) {
-            continue;
-        }
-
-        let lone_key = lone_key_by_chain.entry(key.chain).or_insert_with(|| {
-            let mut delegates = facts.chain_of(key).delegates.iter();
-            delegates.find_map(|delegate| {
-                let consensus = key_without_companion(&delegate.keys, &enabled)?;
-                Some((delegate.address, consensus))
-            })
-        });
-        problems.extend(
-            lone_key.map(|(baker, consensus)| unused_companion(key.hash, baker, consensus)),
-        );
-    }
-    problems
+    keys.iter()
+        .filter(|key| key.policy.role == KeyRole::Companion && is_unregistered(facts, **key))
+        .map(|key| unused_companion(key.hash, baker, consensus))
+        .collect()
 }
 
 /// Reports a `companion` key that has never attested, if `baker` needs it beside its `registered`

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tezos::{Level, PublicKeyHash};
+use tezos::Level;
 
 /// The most recent missed level, and those in the 100 levels before it.
 ///
@@ -61,41 +61,63 @@ impl RecentMisses {
     }
 }
 
-/// A run of attestations that a baker has missed while none of our keys was signing for it.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct BakerMisses {
-    pub baker: PublicKeyHash,
-    pub(crate) count: u32,
+/// The attestations that a baker has missed since it last had a clean run.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct MissStreak {
+    pub count: u32,
     /// The number of minutes in which something was missed.
     pub(crate) minutes: u32,
     minutes_since_miss: u32,
+    /// Our key's count of attestations at the last miss or reset.
+    attested: u32,
 }
 
-impl BakerMisses {
-    /// We can't see another signer's successes, so a run ends after this long without a miss. Even
-    /// the smallest baker almost always has rights in that time.
-    const RECOVERY_MINUTES: u32 = 3;
+impl MissStreak {
+    /// A streak ends after this many attestations, or more than this many minutes, without a miss.
+    const RECOVERY_ATTESTATIONS: u32 = 5;
+    const RECOVERY_MINUTES: u32 = 5;
 
-    pub const fn new(baker: PublicKeyHash) -> Self {
-        Self {
-            baker,
-            count: 0,
-            minutes: 0,
-            minutes_since_miss: 0,
+    /// We can't see another signer's successes, so its streak ends after this long without a miss.
+    /// Even the smallest baker almost always has rights in that time.
+    const OTHER_SIGNER_RECOVERY_MINUTES: u32 = 3;
+
+    /// This many misses in one minute, with nothing signed, mean that the baker is down.
+    const BAKER_DOWN_MISSES: u32 = 3;
+
+    /// Adds the misses of the past minute. `attested` is the count of attestations of the key that
+    /// signs for the baker, unless another signer has that key.
+    pub fn record_minute(&mut self, missed: u32, attested: Option<u32>) {
+        // The count restarts with each period, so it can be below the previous one. `signed` is then
+        // only a sign of change, not an exact number.
+        let signed = attested.map(|count| count.abs_diff(self.attested));
+
+        // A small baker rarely has attestation rights, so one minute without a miss proves little.
+        if missed == 0 {
+            self.minutes_since_miss = self.minutes_since_miss.saturating_add(1);
+            if !self.has_recovered(signed) {
+                return;
+            }
         }
-    }
 
-    pub const fn record_minute(&mut self, missed: u32) {
-        if missed > 0 {
+        // A baker that is down is reported as a different problem.
+        let is_baker_down = missed >= Self::BAKER_DOWN_MISSES && signed == Some(0);
+        if missed == 0 || is_baker_down {
+            *self = Self::default();
+        } else {
             self.count = self.count.saturating_add(missed);
             self.minutes = self.minutes.saturating_add(1);
             self.minutes_since_miss = 0;
-            return;
         }
+        self.attested = attested.unwrap_or(0);
+    }
 
-        self.minutes_since_miss = self.minutes_since_miss.saturating_add(1);
-        if self.minutes_since_miss >= Self::RECOVERY_MINUTES {
-            *self = Self::new(self.baker);
+    const fn has_recovered(&self, signed: Option<u32>) -> bool {
+        match signed {
+            Some(signed) => {
+                signed >= Self::RECOVERY_ATTESTATIONS
+                    || self.minutes_since_miss > Self::RECOVERY_MINUTES
+            }
+            None => self.minutes_since_miss >= Self::OTHER_SIGNER_RECOVERY_MINUTES,
         }
     }
 }
@@ -119,5 +141,45 @@ impl LostBlocks {
 
     pub const fn record_success(&mut self) {
         self.in_a_row = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misses_add_up_while_the_key_signs() {
+        let minutes = [
+            (10, 10, 10),
+            (10, 8, 18),
+            (10, 0, 0),
+            (1, 1, 1),
+            (1, 0, 1),
+            (0, 1, 2),
+            (0, 10, 0),
+            (4, 6, 6),
+        ];
+
+        let mut streak = MissStreak::default();
+        let mut attested = 0;
+        for (signed, missed, expected) in minutes {
+            attested += signed;
+            streak.record_minute(missed, Some(attested));
+            assert_eq!(streak.count, expected, "{signed} signed, {missed} missed");
+        }
+    }
+
+    #[test]
+    fn a_quiet_key_takes_twice_as_long_to_recover_as_another_signer() {
+        for (attested, expected_minutes) in [(Some(0), 6), (None, 3)] {
+            let mut streak = MissStreak::default();
+            streak.record_minute(1, attested);
+            let minutes = (1..10).find(|_| {
+                streak.record_minute(0, attested);
+                streak.count == 0
+            });
+            assert_eq!(minutes, Some(expected_minutes));
+        }
     }
 }

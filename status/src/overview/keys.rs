@@ -8,7 +8,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::allowance;
 use crate::phrasing::duration;
-use crate::{BLOCK_TIME_S, KeyCycleStats, KeyFacts, Reason, Status};
+use crate::{BLOCK_TIME_S, KeyCycleStats, KeyView, Reason, Status};
 
 const HISTORY_LEVELS: u32 = 100;
 /// The page reloads every five seconds, so it has to stay small even with 1,000 keys.
@@ -63,7 +63,7 @@ pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
 impl KeyRow {
     fn new(status: &Status, stats: &KeyCycleStats, needs_attention: bool) -> Self {
         // The details are missing if the status was decoded from JSON.
-        let key = status.enrolled.get(&stats.key);
+        let key = status.key(stats.key);
         let role = match key.map(|key| key.policy.role) {
             Some(KeyRole::Baker) => "Baker key",
             Some(KeyRole::Consensus) => "Consensus key",
@@ -75,8 +75,7 @@ impl KeyRow {
             hash: stats.key,
             role: role.to_owned(),
             delegate: key
-                .and_then(KeyFacts::baker)
-                .map(|delegate| delegate.address)
+                .and_then(KeyView::baker_address)
                 .filter(|address| *address != stats.key),
             summary: stats.text.clone(),
             allowance: allowance::summary(stats.allowance),
@@ -92,7 +91,7 @@ impl KeyRow {
 }
 
 /// A preattestation is worth mentioning only if its attestation hasn't followed.
-fn describe_last_signed(key: &KeyFacts) -> Vec<String> {
+fn describe_last_signed(key: KeyView<'_>) -> Vec<String> {
     let attested = key.last_signed.get(&Kind::Attestation);
     let is_attested = |level| attested.is_some_and(|(attested, _)| attested == level);
 
@@ -113,8 +112,8 @@ pub(crate) struct LevelHistory {
 }
 
 impl LevelHistory {
-    fn new(status: &Status, key: &KeyFacts) -> Option<Self> {
-        let mut missed: BTreeSet<Level> = key.recent_misses.levels().collect();
+    fn new(status: &Status, key: KeyView<'_>) -> Option<Self> {
+        let mut missed: BTreeSet<Level> = key.misses().recent.levels().collect();
         if let Some((lost, _)) = &key.lost_blocks {
             missed.extend(&lost.levels);
         }
@@ -125,7 +124,7 @@ impl LevelHistory {
             .monitored_signatures()
             .values()
             .copied()
-            .chain(key.head)
+            .chain(key.head())
             .collect();
         for requests in status.rejections_for(key.hash) {
             if let Some(level) = key.requested_level(requests) {

@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 use status::{AlertState, Code, Facts, Problem, Severity, Status, Topic, severity_labels};
 
-use crate::cluster::{HEAD, dead, healthy, level, the_key, without_rights};
+use crate::cluster::{HEAD, dead, healthy, level, the_misses, without_rights};
 use crate::facts;
 use crate::situations::SITUATIONS;
 
@@ -104,9 +104,9 @@ fn routine_and_accepted_conditions_never_alert_r55() {
 fn a_small_baker_alerts_at_its_second_skipped_right_r55() {
     let mut facts = healthy(3);
     without_rights(&mut facts, 900);
-    the_key(&mut facts).last_miss_age_s = Some(800);
+    the_misses(&mut facts).last_age_s = Some(800);
     let mut skip_right = |depth: u32| {
-        let misses = &mut the_key(&mut facts).recent_misses;
+        let misses = &mut the_misses(&mut facts).recent;
         misses.record([level(HEAD - depth)], true);
         let problem = Status::new(facts.clone()).problems()[0].clone();
         (problem.code, problem.severity)

@@ -5,9 +5,9 @@ use rules::health::Power;
 use rules::member::Fingerprint;
 use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
 use status::{
-    Allowances, Attribution, BakerMisses, Delegate, DelegateKey, Facts, KeyFacts, LostBlocks,
-    NodeDiagnostics, NodeFacts, NodeReport, Reason, RecentMisses, RejectedRequest, RejectionStats,
-    Role, SigningLatency,
+    Allowances, Attribution, BakerFacts, BakerLink, ChainFacts, Cycle, Delegate, DelegateKey,
+    Facts, KeyFacts, LostBlocks, MissFacts, NodeDiagnostics, NodeFacts, NodeReport, Reason,
+    RejectedRequest, RejectionStats, Role, SigningLatency,
 };
 use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
 
@@ -25,11 +25,10 @@ pub(crate) fn hash(number: u32) -> PublicKeyHash {
     PublicKeyHash::from_bytes(&bytes).unwrap()
 }
 
+/// Returns the active consensus key of the baker with the number 5000 higher.
 pub(crate) fn key(number: u32) -> KeyFacts {
-    let hash = hash(number);
-    let role = KeyRole::Consensus;
     let policy = Policy {
-        role,
+        role: KeyRole::Consensus,
         signatures: SignatureMode::Deterministic,
         kinds: Kind::ALL.iter().copied().collect(),
         operations: [].into(),
@@ -38,7 +37,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         authorized_keys: vec![AUTHORIZED_KEY.parse().unwrap()],
     };
     KeyFacts {
-        hash,
+        hash: hash(number),
         enabled: true,
         policy,
         generation: 1,
@@ -46,7 +45,6 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         chain: Some(ChainId::MAINNET),
         first_level: None,
         has_watermarks: true,
-        head: Some((level(HEAD), 2)),
         last_signed: [
             (Kind::Attestation, (level(HEAD), 2)),
             (Kind::Block, (level(HEAD - 9), 56)),
@@ -63,38 +61,46 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         blocks: 2,
         blocks_due: Some(2),
         has_incomplete_counts: false,
-        missed_attestations: Some(3),
-        miss_check_age_s: Some(2),
-        recent_misses: RecentMisses::default(),
-        last_miss_age_s: Some(5000),
-        miss_streak: 0,
-        has_lost_miss_count: false,
-        baker_misses: None,
         lost_blocks: None,
+        other_signer: None,
+        has_records: true,
+        baker: Some(BakerLink::Confirmed(hash(5000 + number))),
+        is_presumed_retired: false,
+        is_baker_ready: true,
+    }
+}
+
+/// Adds a healthy baker with one key.
+pub(crate) fn add_baker(facts: &mut Facts, number: u32) -> &mut BakerFacts {
+    let address = hash(5000 + number);
+    let baker = BakerFacts {
+        registration: Delegate {
+            address,
+            keys: vec![DelegateKey {
+                hash: hash(number),
+                role: KeyRole::Consensus,
+                pending: None,
+            }],
+            is_deactivated: false,
+        },
+        keys_error: None,
+        denunciations: 0,
+        signer: Some(hash(number)),
+        misses: MissFacts {
+            count: Some(3),
+            check_age_s: Some(2),
+            last_age_s: Some(5000),
+            ..MissFacts::default()
+        },
+        has_lost_miss_count: false,
         is_dal_stalled: false,
         allowances: Allowances::default(),
         has_no_rights: false,
         low_baking_power: None,
         overdue_nonce: None,
-        delegate_keys_error: None,
-        denunciations: 0,
-        other_signer: None,
-        delegate: Some(Delegate {
-            address: self::hash(5000),
-            keys: vec![DelegateKey {
-                hash,
-                role,
-                pending: None,
-            }],
-            is_deactivated: false,
-        }),
-        unlisted_by: None,
-        is_presumed_retired: false,
-        cycle: Some(1375),
-        is_baker_ready: true,
-        activation_level: None,
-        upcoming_protocol: None,
-    }
+    };
+    facts.enrolled.insert(hash(number), key(number));
+    facts.bakers.entry(address).insert_entry(baker).into_mut()
 }
 
 pub(crate) fn healthy(size: u8) -> Facts {
@@ -156,7 +162,17 @@ pub(crate) fn healthy(size: u8) -> Facts {
             },
         }
     };
-    Facts {
+    let chain = ChainFacts {
+        id: ChainId::MAINNET,
+        head: (level(HEAD), 2),
+        cycle: Some(Cycle {
+            number: 1375,
+            first_level: HEAD - 13_200,
+            length: None,
+        }),
+        upcoming_protocol: None,
+    };
+    let mut facts = Facts {
         version: "0.7.0".to_owned(),
         cluster_id: Some("c1".to_owned()),
         me: Some(NodeId(2)),
@@ -169,13 +185,27 @@ pub(crate) fn healthy(size: u8) -> Facts {
             .collect(),
         fault_tolerance: Some((size / 2).into()),
         backup_age_s: Some(10_800),
-        enrolled: [(hash(0), key(0))].into(),
+        chain: Some(chain),
         minute_ms: 60_000,
         page_url: Some("http://10.0.0.2:7201/".to_owned()),
         log_format: Some(2),
         connect_command: Some("quorate connect 10.0.0.1".to_owned()),
         ..Facts::default()
-    }
+    };
+    add_baker(&mut facts, 0);
+    facts
+}
+
+pub(crate) fn the_chain(facts: &mut Facts) -> &mut ChainFacts {
+    facts.chain.as_mut().unwrap()
+}
+
+pub(crate) fn the_baker(facts: &mut Facts) -> &mut BakerFacts {
+    facts.bakers.get_mut(&hash(5000)).unwrap()
+}
+
+pub(crate) fn the_misses(facts: &mut Facts) -> &mut MissFacts {
+    &mut the_baker(facts).misses
 }
 
 pub(crate) fn the_key(facts: &mut Facts) -> &mut KeyFacts {
@@ -204,22 +234,27 @@ pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
     key.last_signed
         .insert(Kind::Attestation, (last, seconds.into()));
     key.attested_levels.retain(|level| *level <= last);
-    key.last_miss_age_s = Some(30);
-    key.recent_misses
+
+    let misses = the_misses(facts);
+    misses.last_age_s = Some(30);
+    misses
+        .recent
         .record((last.get() + 1..HEAD).map(level), true);
 }
 
 /// Adds an outage of `length` levels that ended `depth` levels before the last attestation.
-pub(crate) fn past_outage(key: &mut KeyFacts, length: u32, depth: u32) {
+pub(crate) fn past_outage(facts: &mut Facts, length: u32, depth: u32) {
+    let key = the_key(facts);
     let end = key.attested_levels.last().unwrap().get() - depth;
     let outage = end + 1 - length..=end;
 
     key.attested_levels
         .retain(|level| !outage.contains(&level.get()));
-    key.miss_streak = length;
+
+    let misses = the_misses(facts);
+    misses.streak.count = length;
     // The chain monitor searches only the last few blocks for the missed levels.
-    key.recent_misses
-        .record(outage.rev().take(11).map(level), true);
+    misses.recent.record(outage.rev().take(11).map(level), true);
 }
 
 /// Makes the key a small delegate's, which has had no rights since it attested `seconds` ago.
@@ -230,7 +265,7 @@ pub(crate) fn without_rights(facts: &mut Facts, seconds: u32) {
     key.last_signed = [(Kind::Attestation, (last, seconds.into()))].into();
     key.attested_levels = vec![last];
     key.baked_levels.clear();
-    key.recent_misses.tracked_since = Some(level(1));
+    the_misses(facts).recent.tracked_since = Some(level(1));
 }
 
 /// Records that the first node gave this reply to the last `count` attestations.
@@ -292,12 +327,7 @@ pub(crate) fn lose_blocks(key: &mut KeyFacts, count: u32, age_s: u64) {
 
 /// Records what the baker's other signer has missed in each of the last minutes.
 pub(crate) fn miss_elsewhere(facts: &mut Facts, minutes: &[u32]) {
-    let mut misses = BakerMisses::new(hash(5000));
     for missed in minutes {
-        misses.record_minute(*missed);
+        the_misses(facts).streak.record_minute(*missed, None);
     }
-
-    let mut keys = facts.enrolled.values_mut();
-    let key = keys.find(|key| key.policy.role == KeyRole::Consensus);
-    key.unwrap().baker_misses = Some(misses);
 }

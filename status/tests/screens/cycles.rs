@@ -12,7 +12,7 @@ use status::{
     Status, Topic,
 };
 
-use crate::cluster::{healthy, level, the_key};
+use crate::cluster::{healthy, level, the_baker};
 
 const MINUTE: u32 = 10;
 const HOUR: u32 = 60 * MINUTE;
@@ -134,7 +134,7 @@ impl Statuses {
         let mut statuses = self.0.borrow_mut();
         Rc::clone(statuses.entry(verdicts).or_insert_with(|| {
             let mut facts = healthy(3);
-            the_key(&mut facts).allowances = allowances;
+            the_baker(&mut facts).allowances = allowances;
             Rc::new(Status::new(facts))
         }))
     }
@@ -292,7 +292,7 @@ fn the_allowance_says_when_the_seed_nonces_are_unknown_r55() {
         readings.record_attestations(level(FIRST_LEVEL + elapsed), Some(slots));
 
         let mut facts = healthy(3);
-        the_key(&mut facts).allowances = readings.allowances();
+        the_baker(&mut facts).allowances = readings.allowances();
         let overview = serde_json::to_string(&Overview::new(&Status::new(facts))).unwrap();
         assert_eq!(overview.contains("could not be checked"), is_mentioned);
     }

@@ -7,10 +7,13 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use rules::state::KeyRole;
-use status::{Code, Facts, KeyFacts, Outlook, Reason, Severity, Status, page};
+use status::{BakerLink, Code, Facts, Outlook, Reason, Severity, Status, page};
 use tezos::Kind;
 
-use crate::cluster::{HEAD, hash, healthy, key, level, past_outage, refuse, silent, the_key};
+use crate::cluster::{
+    HEAD, add_baker, hash, healthy, level, past_outage, refuse, silent, the_baker, the_chain,
+    the_key, the_misses,
+};
 use crate::rendering::plain_text;
 use crate::situations::SITUATIONS;
 
@@ -54,12 +57,14 @@ fn history(missed: impl Strategy<Value = usize>) -> impl Strategy<Value = Histor
 }
 
 impl History {
-    fn key(&self) -> KeyFacts {
+    /// Returns a cluster whose only baker has this history.
+    fn facts(&self) -> Facts {
         let (missed, attested) = self.rights.split_at(self.missed);
         let to_level = |depth: &u32| level(HEAD - depth);
         let age_s = |depth: &u32| u64::from(depth * 6);
 
-        let mut key = key(7);
+        let mut facts = healthy(3);
+        let key = the_key(&mut facts);
         key.attested_levels = attested.iter().rev().map(to_level).collect();
         key.last_signed = [(
             Kind::Attestation,
@@ -70,23 +75,31 @@ impl History {
             key.last_signed.insert(Kind::Block, (level(HEAD), 1));
         }
 
-        key.miss_check_age_s = Some(self.miss_check_age_s);
-        key.last_miss_age_s = missed.first().map(age_s);
-        key.recent_misses.tracked_since = Some(level(1));
-        key.recent_misses.record(missed.iter().map(to_level), true);
-        key
+        let misses = the_misses(&mut facts);
+        misses.check_age_s = Some(self.miss_check_age_s);
+        misses.last_age_s = missed.first().map(age_s);
+        misses.recent.tracked_since = Some(level(1));
+        misses.recent.record(missed.iter().map(to_level), true);
+        facts
     }
 }
 
-fn status_with(mut facts: Facts, key: KeyFacts) -> Status {
+/// Adds the only baker of `other` to `facts`, under a new address and with a new key.
+fn status_with(mut facts: Facts, mut other: Facts) -> Status {
+    let baker = add_baker(&mut facts, 7);
+    baker.misses = the_misses(&mut other).clone();
+    let registered = the_baker(&mut other).registration.keys[0];
+    baker.registration.keys[0].pending = registered.pending;
+    if registered.hash != hash(0) {
+        // The key that has replaced it is enrolled.
+        baker.registration.keys[0].hash = hash(0);
+    }
+
+    let mut key = the_key(&mut other).clone();
+    key.hash = hash(7);
+    key.baker = Some(BakerLink::Confirmed(hash(5007)));
     facts.enrolled.insert(key.hash, key);
     Status::new(facts)
-}
-
-fn status_with_only(key: KeyFacts) -> Status {
-    let mut facts = healthy(3);
-    facts.enrolled.clear();
-    status_with(facts, key)
 }
 
 fn assert_no_screen_reports_health(status: &Status) {
@@ -115,7 +128,7 @@ proptest! {
         history in history(1..60_usize),
         (_, other_trouble) in select(SITUATIONS),
     ) {
-        let alone = status_with_only(history.key());
+        let alone = Status::new(history.facts());
         assert_no_screen_reports_health(&alone);
         prop_assert_eq!(alone.signing.outlook, Outlook::Bad);
         prop_assert_eq!(alone.problems()[0].code, Code::BakerSilent);
@@ -127,18 +140,19 @@ proptest! {
         // Neither a working key nor an unrelated problem can hide the misses.
         let mut facts = healthy(3);
         other_trouble(&mut facts);
-        assert_no_screen_reports_health(&status_with(facts, history.key()));
+        assert_no_screen_reports_health(&status_with(facts, history.facts()));
     }
 
     #[test]
     fn no_screen_reports_health_while_signed_attestations_miss_the_chain(
         history in history(Just(0)),
     ) {
-        let mut key = history.key();
-        key.recent_misses.record(key.attested_levels.last().copied(), true);
-        key.last_miss_age_s = Some(history.miss_check_age_s);
+        let mut facts = history.facts();
+        let last = the_key(&mut facts).attested_levels.last().copied();
+        the_misses(&mut facts).recent.record(last, true);
+        the_misses(&mut facts).last_age_s = Some(history.miss_check_age_s);
 
-        let status = status_with_only(key);
+        let status = Status::new(facts);
         assert_no_screen_reports_health(&status);
         prop_assert!(status.problems().iter().all(|problem| problem.code != Code::BakerSilent));
     }
@@ -148,10 +162,10 @@ proptest! {
         length in 3..60_u32,
         depth in 1..20_u32,
     ) {
-        let mut key = key(7);
-        past_outage(&mut key, length, depth);
+        let mut facts = healthy(3);
+        past_outage(&mut facts, length, depth);
 
-        let status = status_with_only(key);
+        let status = Status::new(facts);
         prop_assert_eq!(&status.signing.title, RESUMED);
         prop_assert_eq!(status.signing.outlook, Outlook::Warning);
         prop_assert_eq!(status.problems()[0].code, Code::Missed);
@@ -164,13 +178,13 @@ proptest! {
     ) {
         let polled = HEAD - unchecked;
         let polled_s = u64::from(unchecked * 6);
-        let mut key = key(7);
-        key.head = Some((level(polled), polled_s));
-        key.miss_check_age_s = Some(polled_s);
-        key.miss_streak = 20;
-        key.recent_misses.record((polled - 20..polled).map(level), true);
+        let mut facts = healthy(3);
+        the_chain(&mut facts).head = (level(polled), polled_s);
+        the_misses(&mut facts).check_age_s = Some(polled_s);
+        the_misses(&mut facts).streak.count = 20;
+        the_misses(&mut facts).recent.record((polled - 20..polled).map(level), true);
 
-        prop_assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+        prop_assert_eq!(Status::new(facts).signing.outlook, Outlook::Bad);
     }
 
     #[test]
@@ -180,15 +194,15 @@ proptest! {
         quiet_s in 18..240_u64,
         has_streak_ended in any::<bool>(),
     ) {
-        let mut key = key(7);
-        past_outage(&mut key, length, depth);
+        let mut facts = healthy(3);
+        past_outage(&mut facts, length, depth);
         if has_streak_ended {
-            key.miss_streak = 0;
+            the_misses(&mut facts).streak.count = 0;
         }
-        key.last_signed = [(Kind::Attestation, (level(HEAD), quiet_s))].into();
-        key.miss_check_age_s = Some(quiet_s);
+        the_key(&mut facts).last_signed = [(Kind::Attestation, (level(HEAD), quiet_s))].into();
+        the_misses(&mut facts).check_age_s = Some(quiet_s);
 
-        let status = status_with_only(key);
+        let status = Status::new(facts);
         assert_no_screen_reports_health(&status);
         prop_assert!(status.signing.title.starts_with("no signature for"), "{}", status.signing);
     }
@@ -198,18 +212,18 @@ proptest! {
         history in history(Just(0)),
         length in 1..60_usize,
     ) {
-        let mut key = history.key();
-        let missed = key.attested_levels.drain(98 - length..98);
-        key.recent_misses.record(missed, true);
-        prop_assert_eq!(status_with_only(key.clone()).signing.outlook, Outlook::Good);
+        let mut facts = history.facts();
+        let missed = Vec::from_iter(the_key(&mut facts).attested_levels.drain(98 - length..98));
+        the_misses(&mut facts).recent.record(missed, true);
+        prop_assert_eq!(Status::new(facts.clone()).signing.outlook, Outlook::Good);
 
-        key.miss_streak = 4;
-        prop_assert!(status_with_only(key).signing.title.starts_with("your baker"));
+        the_misses(&mut facts).streak.count = 4;
+        prop_assert!(Status::new(facts).signing.title.starts_with("your baker"));
     }
 
     #[test]
     fn a_baker_that_uses_all_its_rights_is_healthy(history in history(Just(0))) {
-        let status = status_with_only(history.key());
+        let status = Status::new(history.facts());
         prop_assert_eq!(status.signing.outlook, Outlook::Good);
         prop_assert_eq!(&status.signing.title, HEALTHY);
         prop_assert_eq!(status.problems(), []);
@@ -221,20 +235,20 @@ proptest! {
         history in history(Just(0)),
         gap in select(&["unreachable", "stale", "just started"][..]),
     ) {
-        let mut key = history.key();
-        for (_, signature_age_s) in key.last_signed.values_mut() {
+        let mut facts = history.facts();
+        for (_, signature_age_s) in the_key(&mut facts).last_signed.values_mut() {
             *signature_age_s = age_s;
         }
         match gap {
             "unreachable" => {
-                key.missed_attestations = None;
-                key.miss_check_age_s = None;
+                the_misses(&mut facts).count = None;
+                the_misses(&mut facts).check_age_s = None;
             }
-            "stale" => key.miss_check_age_s = Some(55),
-            _ => key.recent_misses.tracked_since = Some(level(HEAD + 1)),
+            "stale" => the_misses(&mut facts).check_age_s = Some(55),
+            _ => the_misses(&mut facts).recent.tracked_since = Some(level(HEAD + 1)),
         }
 
-        assert_no_screen_reports_health(&status_with_only(key));
+        assert_no_screen_reports_health(&Status::new(facts));
     }
 
     #[test]
@@ -242,20 +256,19 @@ proptest! {
         history in history(1..60_usize),
         state in select(&["companion", "pending", "retired", "observing"][..]),
     ) {
-        let mut key = history.key();
-        let registered = &mut key.delegate.as_mut().unwrap().keys[0];
+        let mut facts = history.facts();
         match state {
-            "companion" => key.policy.role = KeyRole::Companion,
-            "pending" => registered.pending = Some(9),
-            "retired" => registered.hash = hash(0),
+            "companion" => the_key(&mut facts).policy.role = KeyRole::Companion,
+            "pending" => the_baker(&mut facts).registration.keys[0].pending = Some(9),
+            "retired" => the_baker(&mut facts).registration.keys[0].hash = hash(1),
             _ => {
-                key.last_signed.clear();
-                key.enrollment_age_s = 120;
-                key.first_level = Some(level(HEAD + 10));
+                the_key(&mut facts).last_signed.clear();
+                the_key(&mut facts).enrollment_age_s = 120;
+                the_key(&mut facts).first_level = Some(level(HEAD + 10));
             }
         }
 
-        let status = status_with(healthy(3), key);
+        let status = status_with(healthy(3), facts);
         prop_assert_eq!(status.problems(), []);
         prop_assert!(status.signing.title.starts_with(HEALTHY));
     }
@@ -263,34 +276,35 @@ proptest! {
 
 #[test]
 fn a_baker_in_a_crash_loop_has_not_recovered() {
-    let mut key = key(7);
+    let mut facts = healthy(3);
     for depth in (1..40).step_by(4) {
-        past_outage(&mut key, 3, depth);
+        past_outage(&mut facts, 3, depth);
     }
-    key.miss_streak = 30;
+    the_misses(&mut facts).streak.count = 30;
 
-    assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+    assert_eq!(Status::new(facts).signing.outlook, Outlook::Bad);
 }
 
 #[test]
 fn a_new_head_without_a_new_count_of_misses_shows_no_recovery() {
-    let mut key = key(7);
-    key.head = Some((level(HEAD), 0));
-    key.miss_check_age_s = Some(60);
-    key.miss_streak = 20;
-    key.recent_misses
+    let mut facts = healthy(3);
+    the_chain(&mut facts).head = (level(HEAD), 0);
+    the_misses(&mut facts).check_age_s = Some(60);
+    the_misses(&mut facts).streak.count = 20;
+    the_misses(&mut facts)
+        .recent
         .record((HEAD - 30..HEAD - 10).map(level), true);
 
-    assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+    assert_eq!(Status::new(facts).signing.outlook, Outlook::Bad);
 }
 
 #[test]
 fn a_node_without_history_does_not_infer_a_recovery_from_one_signature() {
-    let mut key = key(7);
-    past_outage(&mut key, 43, 1);
-    key.attested_levels = vec![level(HEAD)];
+    let mut facts = healthy(3);
+    past_outage(&mut facts, 43, 1);
+    the_key(&mut facts).attested_levels = vec![level(HEAD)];
 
-    assert_eq!(status_with_only(key).signing.outlook, Outlook::Bad);
+    assert_eq!(Status::new(facts).signing.outlook, Outlook::Bad);
 }
 
 #[test]
@@ -298,7 +312,7 @@ fn the_recovery_of_one_key_hides_no_urgent_problem() {
     for (name, trouble) in SITUATIONS {
         let mut facts = healthy(3);
         trouble(&mut facts);
-        let mut recovered = key(7);
+        let mut recovered = healthy(3);
         let before = status_with(facts.clone(), recovered.clone());
         past_outage(&mut recovered, 43, 2);
 
@@ -309,26 +323,31 @@ fn the_recovery_of_one_key_hides_no_urgent_problem() {
 
 #[test]
 fn preattestations_do_not_hide_a_pause_in_attestations() {
-    let mut key = key(7);
-    key.last_signed
+    let mut facts = healthy(3);
+    the_key(&mut facts)
+        .last_signed
         .insert(Kind::Attestation, (level(HEAD - 4), 24));
-    key.last_signed
+    the_key(&mut facts)
+        .last_signed
         .insert(Kind::Preattestation, (level(HEAD), 1));
 
-    let status = status_with_only(key);
+    let status = Status::new(facts);
     assert_no_screen_reports_health(&status);
     assert!(status.signing.title.starts_with("no attestation for 24"));
 }
 
 #[test]
 fn a_key_restricted_to_blocks_is_judged_by_its_blocks() {
-    let mut key = key(7);
-    key.policy.kinds = [Kind::Block].into();
-    key.last_signed
+    let mut facts = healthy(3);
+    the_key(&mut facts).policy.kinds = [Kind::Block].into();
+    the_key(&mut facts)
+        .last_signed
         .insert(Kind::Attestation, (level(HEAD - 4), 24));
-    key.last_signed.insert(Kind::Block, (level(HEAD), 1));
+    the_key(&mut facts)
+        .last_signed
+        .insert(Kind::Block, (level(HEAD), 1));
 
-    assert!(status_with_only(key).signing.title.starts_with(HEALTHY));
+    assert!(Status::new(facts).signing.title.starts_with(HEALTHY));
 }
 
 /// The head of a second chain, which is far ahead of the monitored one.
@@ -359,8 +378,8 @@ fn refuse_earlier_on_another_chain(facts: &mut Facts, reason: Reason) {
 fn a_key_that_signs_only_on_another_chain_is_not_presumed_stopped() {
     let mut facts = healthy(3);
     attest_only_on_another_chain(&mut facts);
-    the_key(&mut facts).missed_attestations = None;
-    the_key(&mut facts).miss_check_age_s = None;
+    the_misses(&mut facts).count = None;
+    the_misses(&mut facts).check_age_s = None;
 
     let status = Status::new(facts);
     assert!(

@@ -27,7 +27,7 @@ use std::{env, fs};
 use rules::NodeId;
 use status::{AlertState, Code, Facts, Outlook, Problem, Severity, Status, page};
 
-use self::cluster::{dead, healthy, key};
+use self::cluster::{add_baker, dead, hash, healthy};
 use self::situations::SITUATIONS;
 
 fn facts(name: &str) -> Facts {
@@ -121,10 +121,8 @@ fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
 #[test]
 fn a_superseded_cluster_lists_the_competing_cluster_before_a_denunciation() {
     let mut facts = facts("given way");
-    let mut denounced = key(1);
-    denounced.enabled = false;
-    denounced.denunciations = 1;
-    facts.enrolled.insert(denounced.hash, denounced);
+    add_baker(&mut facts, 1).denunciations = 1;
+    facts.enrolled.get_mut(&hash(1)).unwrap().enabled = false;
 
     let problems = Status::new(facts).problems();
     let codes: Vec<_> = problems.iter().map(|problem| problem.code).collect();
@@ -330,14 +328,9 @@ fn the_oldest_supported_version_is_the_one_that_ci_tests_r34() {
 #[test]
 fn the_page_stays_small_with_5_nodes_and_1000_keys() {
     let mut large = healthy(5);
-    large
-        .enrolled
-        .extend((1..1000).map(key).map(|key| (key.hash, key)));
-    large
-        .enrolled
-        .values_mut()
-        .skip(500)
-        .for_each(|key| key.miss_streak = 20);
+    for number in 1..1000 {
+        add_baker(&mut large, number).misses.streak.count = if number < 500 { 0 } else { 20 };
+    }
     large.nodes[0].facts.unreachable.insert(NodeId(3));
     dead(&mut large, 5);
     for (name, facts) in [

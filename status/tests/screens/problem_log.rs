@@ -2,7 +2,7 @@
 
 use status::{Facts, ProblemChange, ProblemLog, Status};
 
-use crate::cluster::{healthy, key};
+use crate::cluster::{add_baker, hash, healthy};
 use crate::facts;
 
 /// Returns what a node would log if it saw these facts at intervals of five seconds.
@@ -65,22 +65,20 @@ fn a_flapping_problem_neither_floods_the_log_nor_hides_another_r56() {
 #[test]
 fn a_problem_of_1000_keys_takes_a_few_lines_r56() {
     let mut large = healthy(3);
-    for mut key in (1..1000).map(key) {
-        key.miss_streak = 20;
-        large.enrolled.insert(key.hash, key);
+    for number in 1..1000 {
+        add_baker(&mut large, number).misses.streak.count = 20;
     }
     assert_eq!(lines([large]), ["+missed"; 4]);
 }
 
 #[test]
 fn a_problem_that_drops_off_a_long_list_has_not_cleared_r56() {
-    let mut keys = Vec::from_iter((1..=5).map(key));
-    keys.sort_by_key(|key| key.hash);
+    let mut numbers = Vec::from_iter(1..=5);
+    numbers.sort_by_key(|number| hash(*number));
     let missing_from = |first: usize| {
         let mut facts = healthy(3);
-        for mut key in keys.iter().skip(first).cloned() {
-            key.miss_streak = 20;
-            facts.enrolled.insert(key.hash, key);
+        for number in numbers.iter().skip(first) {
+            add_baker(&mut facts, *number).misses.streak.count = 20;
         }
         facts
     };

@@ -3,7 +3,7 @@
 use status::text::Screen;
 use status::{Code, Outlook, Overview, Problem, Reason, Severity, Status, page};
 
-use crate::cluster::{dead, key, refuse, silent, the_key};
+use crate::cluster::{dead, key, refuse, silent};
 use crate::facts;
 use crate::situations::SITUATIONS;
 
@@ -137,7 +137,7 @@ fn expected_refusals_of_the_observation_period_are_hidden() {
 #[test]
 fn the_strip_keeps_advancing_without_an_octez_node() {
     let mut facts = facts("baker off, and the chain cannot be seen");
-    the_key(&mut facts).head = None;
+    facts.chain = None;
 
     let text = plain_text(&Status::new(facts), 80, false);
     assert!(text.contains(&format!("▄{}\n", "·".repeat(14))), "{text}");

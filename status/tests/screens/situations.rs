@@ -5,14 +5,14 @@ use rules::member::Fingerprint;
 use rules::state::{KeyRole, NodeStatus};
 use rules::{ClusterId, NodeId};
 use status::{
-    Allowance, DelegateKey, Facts, Fault, LowBakingPower, OldNode, OtherSignerProof, Reason,
-    RecentMisses, Rival, StuckReason, UnreachableReason, Verdict,
+    Allowance, BakerLink, DelegateKey, Facts, Fault, LowBakingPower, OldNode, OtherSignerProof,
+    Reason, RecentMisses, Rival, StuckReason, UnreachableReason, Verdict,
 };
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::cluster::{
     HEAD, dead, degraded, hash, healthy, key, level, lose_blocks, miss_elsewhere, past_outage,
-    refuse, silent, the_key, two_bakers, without_rights,
+    refuse, silent, the_baker, the_chain, the_key, the_misses, two_bakers, without_rights,
 };
 
 const KIND_REFUSAL: &str =
@@ -68,7 +68,7 @@ fn set_delegate_keys(facts: &mut Facts, keys: &[(u32, Option<u32>)]) {
         role: KeyRole::Consensus,
         pending,
     });
-    the_key(facts).delegate.as_mut().unwrap().keys = keys.collect();
+    the_baker(facts).registration.keys = keys.collect();
 }
 
 /// Enrolls a tz4 consensus key and its companion, and registers the first `registered` of them.
@@ -83,34 +83,31 @@ fn rotate(facts: &mut Facts, registered: usize) {
         pending: Some(1378),
     });
     set_delegate_keys(facts, &[(0, None)]);
-    let delegate = the_key(facts).delegate.as_mut().unwrap();
-    delegate.keys.extend(&new_keys[..registered]);
-    let delegate = delegate.clone();
+    let registered = &new_keys[..registered];
+    the_baker(facts).registration.keys.extend(registered);
 
-    for DelegateKey { hash, role, .. } in new_keys {
-        let mut new = key(1);
-        new.hash = hash;
-        new.policy.role = role;
-        new.delegate = (role == KeyRole::Consensus && registered > 0).then(|| delegate.clone());
+    for new_key in new_keys {
+        let mut new = key(0);
+        new.hash = new_key.hash;
+        new.policy.role = new_key.role;
+        new.baker.take_if(|_| !registered.contains(&new_key));
         new.last_signed.clear();
         new.has_watermarks = false;
         new.attested_levels.clear();
         new.baked_levels.clear();
-        new.missed_attestations = None;
-        new.miss_check_age_s = None;
-        new.last_miss_age_s = None;
-        facts.enrolled.insert(hash, new);
+        facts.enrolled.insert(new.hash, new);
     }
 }
 
 /// Like `rotate`, but the baker's current key is in another signer.
 fn migrate(facts: &mut Facts, registered: usize) {
     rotate(facts, registered);
-    let delegate = facts.enrolled.remove(&hash(0)).unwrap().delegate;
+    facts.enrolled.remove(&hash(0));
+    the_baker(facts).signer = None;
+    the_chain(facts).cycle.as_mut().unwrap().length = Some(14_400);
 
     for key in facts.enrolled.values_mut() {
-        key.unlisted_by = delegate.clone().filter(|_| registered == 0);
-        key.activation_level = Some(level(HEAD + 30_000));
+        key.baker.get_or_insert(BakerLink::Intended(hash(5000)));
     }
     for node in &mut facts.nodes {
         node.can_sign = facts.enrolled.keys().map(|key| (*key, true)).collect();
@@ -120,8 +117,10 @@ fn migrate(facts: &mut Facts, registered: usize) {
 fn forget_readiness(facts: &mut Facts, current_cycle: u32) {
     for key in facts.enrolled.values_mut() {
         key.is_baker_ready = false;
-        key.cycle = Some(current_cycle);
     }
+    let cycle = the_chain(facts).cycle.as_mut().unwrap();
+    cycle.first_level += (current_cycle - cycle.number) * 14_400;
+    cycle.number = current_cycle;
 }
 
 fn set_all(facts: &mut Facts, name: &str, value: &str) {
@@ -166,7 +165,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         dead(facts, 3);
         rival(facts, Verdict::Elsewhere)
     }),
-    ("denounced", |facts| the_key(facts).denunciations = 1),
+    ("denounced", |facts| the_baker(facts).denunciations = 1),
     ("old node", |facts| {
         facts.old_nodes.push(OldNode::new(
             ClusterId([0; 16]),
@@ -350,7 +349,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         two_bakers(the_key(facts), 0);
         let mut companion = key(1);
         companion.policy.role = KeyRole::Companion;
-        companion.delegate = None;
+        companion.baker = None;
         two_bakers(&mut companion, 90);
         for node in &mut facts.nodes {
             node.can_sign.extend([(hash(1), true)]);
@@ -382,7 +381,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         refuse(facts, Reason::Malformed, 9, "the message is longer by 2").in_a_row = 0
     }),
     ("adoption", |facts| {
-        the_key(facts).upcoming_protocol =
+        the_chain(facts).upcoming_protocol =
             Some(("PtVersai9QapM5".to_owned(), level(HEAD + 100_800)))
     }),
     ("baker off", |facts| silent(facts, 360)),
@@ -390,26 +389,26 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("baker off for three levels", |facts| silent(facts, 18)),
     ("baker off, and its misses have not been located", |facts| {
         silent(facts, 120);
-        the_key(facts).recent_misses = RecentMisses::default();
-        the_key(facts).miss_streak = 8;
+        the_misses(facts).recent = RecentMisses::default();
+        the_misses(facts).streak.count = 8;
     }),
     ("baker off, and the chain cannot be seen", |facts| {
         without_rights(facts, 90);
-        the_key(facts).missed_attestations = None;
-        the_key(facts).miss_check_age_s = None;
+        the_misses(facts).count = None;
+        the_misses(facts).check_age_s = None;
     }),
     ("large baker whose octez-node has just stalled", |facts| {
         silent(facts, 30);
-        the_key(facts).recent_misses = RecentMisses::default();
-        the_key(facts).last_miss_age_s = Some(5000);
+        the_misses(facts).recent = RecentMisses::default();
+        the_misses(facts).last_age_s = Some(5000);
     }),
     ("small baker without a turn", |facts| {
         without_rights(facts, 900)
     }),
     ("missed while signing", |facts| {
-        the_key(facts).miss_streak = 90
+        the_misses(facts).streak.count = 90
     }),
-    ("a few missed", |facts| the_key(facts).miss_streak = 4),
+    ("a few missed", |facts| the_misses(facts).streak.count = 4),
     ("one block lost", |facts| lose_blocks(the_key(facts), 1, 60)),
     ("three blocks lost", |facts| {
         lose_blocks(the_key(facts), 3, 60)
@@ -418,29 +417,28 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         lose_blocks(the_key(facts), 3, 86_400)
     }),
     ("count of misses blocked", |facts| {
-        the_key(facts).has_lost_miss_count = true
+        the_baker(facts).has_lost_miss_count = true
     }),
     ("next key of an unknown type", |facts| {
-        the_key(facts).delegate_keys_error = Some("unexpected response".to_owned())
+        the_baker(facts).keys_error = Some("unexpected response".to_owned())
     }),
-    ("outage has just ended", |facts| {
-        past_outage(the_key(facts), 43, 2)
-    }),
+    ("outage has just ended", |facts| past_outage(facts, 43, 2)),
     ("quorum has just returned", |facts| {
-        past_outage(the_key(facts), 6, 4);
+        past_outage(facts, 6, 4);
         refuse(facts, Reason::Timeout, 1, "timed out").last.age_s = 54;
         facts.nodes[0].facts.diagnostics.rejections[0].levels = [level(HEAD - 9)].into();
     }),
     ("deactivated", |facts| {
         silent(facts, 9000);
-        the_key(facts).delegate.as_mut().unwrap().is_deactivated = true
+        the_baker(facts).registration.is_deactivated = true
     }),
     ("deactivated, and Quorate holds the manager key", |facts| {
         silent(facts, 9000);
-        let key = the_key(facts);
-        let delegate = key.delegate.as_mut().unwrap();
-        delegate.address = key.hash;
-        delegate.is_deactivated = true;
+        let mut baker = facts.bakers.remove(&hash(5000)).unwrap();
+        baker.registration.address = hash(0);
+        baker.registration.is_deactivated = true;
+        facts.bakers.insert(hash(0), baker);
+        the_key(facts).baker = Some(BakerLink::Confirmed(hash(0)));
     }),
     ("new keys not registered", |facts| rotate(facts, 0)),
     ("companion key not registered", |facts| rotate(facts, 1)),
@@ -476,19 +474,13 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("only the companion key is active", |facts| {
         migrate(facts, 2);
-        for delegate in facts
-            .enrolled
-            .values_mut()
-            .flat_map(|key| &mut key.delegate)
-        {
-            delegate.keys[2].pending = None;
-        }
+        the_baker(facts).registration.keys[2].pending = None;
     }),
     ("retired key after all nodes have restarted", |facts| {
         set_delegate_keys(facts, &[(0, None)]);
         let mut retired = key(1);
         retired.enabled = false;
-        retired.delegate = None;
+        retired.baker = None;
         facts.enrolled.insert(retired.hash, retired);
     }),
     ("return to the manager key", |facts| {
@@ -522,8 +514,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         key.attested_levels.clear();
         key.baked_levels.clear();
         key.enrollment_age_s = 70;
-        key.last_miss_age_s = Some(5);
         key.first_level = Some(level(HEAD + 20));
+        the_misses(facts).last_age_s = Some(5);
     }),
     ("paused after a gap", pause_after_gap),
     ("paused for lost evidence", |facts| {
@@ -534,36 +526,36 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("paused after a gap with misses", |facts| {
         pause_after_gap(facts);
-        the_key(facts).miss_streak = 50;
+        the_misses(facts).streak.count = 50;
     }),
     ("dead DAL node", |facts| {
-        the_key(facts).is_dal_stalled = true
+        the_baker(facts).is_dal_stalled = true
     }),
     ("allowance after an outage", |facts| {
-        the_key(facts).allowances.attestations = Some(allowance(40, false));
-        the_key(facts).allowances.dal = Some(allowance(37, false));
+        the_baker(facts).allowances.attestations = Some(allowance(40, false));
+        the_baker(facts).allowances.dal = Some(allowance(37, false));
     }),
     ("allowance of a crashing baker", |facts| {
-        the_key(facts).allowances.attestations = Some(allowance(31, true));
-        the_key(facts).allowances.dal = Some(allowance(29, true));
-        the_key(facts).is_dal_stalled = true;
+        the_baker(facts).allowances.attestations = Some(allowance(31, true));
+        the_baker(facts).allowances.dal = Some(allowance(29, true));
+        the_baker(facts).is_dal_stalled = true;
     }),
     ("half of the allowance is gone", |facts| {
-        the_key(facts).allowances.attestations = Some(allowance(50, true));
+        the_baker(facts).allowances.attestations = Some(allowance(50, true));
     }),
     ("overdue seed nonce", |facts| {
-        the_key(facts).overdue_nonce = Some((level(HEAD - 5000), 1500));
+        the_baker(facts).overdue_nonce = Some((level(HEAD - 5000), 1500));
     }),
     ("forfeited seed nonce", |facts| {
         let lost = Allowance {
             is_lost: true,
             ..allowance(8, false)
         };
-        the_key(facts).allowances.attestations = Some(lost);
-        the_key(facts).allowances.unrevealed_nonce = Some(level(HEAD - 5000));
+        the_baker(facts).allowances.attestations = Some(lost);
+        the_baker(facts).allowances.unrevealed_nonce = Some(level(HEAD - 5000));
     }),
     ("low baking power", |facts| {
-        the_key(facts).low_baking_power = Some(LowBakingPower {
+        the_baker(facts).low_baking_power = Some(LowBakingPower {
             mutez: 5_000_000_000,
             minimum_mutez: 6_000_000_000,
         });
@@ -573,37 +565,37 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             is_lost: true,
             ..allowance(104, true)
         };
-        the_key(facts).allowances.attestations = Some(lost);
-        the_key(facts).allowances.dal = Some(lost);
+        the_baker(facts).allowances.attestations = Some(lost);
+        the_baker(facts).allowances.dal = Some(lost);
     }),
     ("allowance of a flaky DAL node", |facts| {
-        the_key(facts).allowances.attestations = Some(allowance(1, false));
-        the_key(facts).allowances.dal = Some(allowance(112, true));
+        the_baker(facts).allowances.attestations = Some(allowance(1, false));
+        the_baker(facts).allowances.dal = Some(allowance(112, true));
     }),
     ("allowance after a DAL trap", |facts| {
-        the_key(facts).allowances.attestations = Some(allowance(1, false));
-        the_key(facts).allowances.dal = Some(Allowance {
+        the_baker(facts).allowances.attestations = Some(allowance(1, false));
+        the_baker(facts).allowances.dal = Some(Allowance {
             is_lost: true,
             ..allowance(1, false)
         });
     }),
     ("cycle without rights", |facts| {
         silent(facts, 9000);
-        the_key(facts).has_no_rights = true;
+        the_baker(facts).has_no_rights = true;
     }),
     ("deactivated, and without rights", |facts| {
         silent(facts, 9000);
-        the_key(facts).has_no_rights = true;
-        the_key(facts).delegate.as_mut().unwrap().is_deactivated = true;
+        the_baker(facts).has_no_rights = true;
+        the_baker(facts).registration.is_deactivated = true;
     }),
     ("new baker waits for its first rights", |facts| {
         the_key(facts).last_signed = [].into();
-        the_key(facts).last_miss_age_s = None;
-        the_key(facts).has_no_rights = true;
+        the_misses(facts).last_age_s = None;
+        the_baker(facts).has_no_rights = true;
     }),
     ("not asked", |facts| {
         the_key(facts).last_signed = [].into();
-        the_key(facts).last_miss_age_s = None;
+        the_misses(facts).last_age_s = None;
     }),
     ("manager key that only votes", |facts| {
         the_key(facts).last_signed.clear();
@@ -612,8 +604,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("pending key signs, and the octez-node is off", |facts| {
         set_delegate_keys(facts, &[(1, None), (0, Some(1378))]);
         silent(facts, 400);
-        the_key(facts).head = Some((level(HEAD - 5000), 30_000));
-        the_key(facts).missed_attestations = None;
+        the_chain(facts).head = (level(HEAD - 5000), 30_000);
+        the_misses(facts).count = None;
     }),
     ("the only node stores nothing", |facts| {
         *facts = healthy(1);

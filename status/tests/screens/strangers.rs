@@ -1,10 +1,13 @@
 //! R53: a stranger's request never chooses the status or its advice.
 
 use rules::state::KeyRole;
-use status::{Attribution, Code, DelegateKey, Facts, Overview, Reason, Status};
+use status::{Attribution, BakerLink, Code, DelegateKey, Facts, Overview, Reason, Status};
 use tezos::Kind;
 
-use crate::cluster::{HEAD, hash, healthy, key, level, refuse, silent, the_key, without_rights};
+use crate::cluster::{
+    HEAD, add_baker, hash, healthy, level, refuse, silent, the_baker, the_key, the_misses,
+    without_rights,
+};
 use crate::facts;
 use crate::situations::SITUATIONS;
 
@@ -49,15 +52,16 @@ fn companion() -> Facts {
 fn companion_from_cycle(pending: Option<u32>) -> Facts {
     let mut facts = between_rights(300);
     the_key(&mut facts).policy.role = KeyRole::Companion;
-    the_key(&mut facts).delegate = None;
+    the_key(&mut facts).baker = Some(BakerLink::Confirmed(hash(5001)));
 
-    let mut consensus = key(1);
-    consensus.delegate.as_mut().unwrap().keys.push(DelegateKey {
-        hash: hash(0),
-        role: KeyRole::Companion,
-        pending,
-    });
-    facts.enrolled.insert(hash(1), consensus);
+    add_baker(&mut facts, 1)
+        .registration
+        .keys
+        .push(DelegateKey {
+            hash: hash(0),
+            role: KeyRole::Companion,
+            pending,
+        });
     facts
 }
 
@@ -84,12 +88,12 @@ fn unauthenticated_junk_changes_nothing_in_any_situation_r53() {
 #[test]
 fn a_stranger_who_imitates_a_baker_changes_nothing_unless_the_chain_shows_misses_r53() {
     let mut without_chain = between_rights(120);
-    the_key(&mut without_chain).missed_attestations = None;
-    the_key(&mut without_chain).miss_check_age_s = None;
+    the_misses(&mut without_chain).count = None;
+    the_misses(&mut without_chain).check_age_s = None;
 
     let mut retired = between_rights(7200);
     the_key(&mut retired).enabled = false;
-    retired.enrolled.insert(hash(1), key(1));
+    add_baker(&mut retired, 1);
 
     for quiet in [
         between_rights(5),
@@ -129,7 +133,7 @@ fn a_baker_host_needs_no_confirmation_from_the_chain_r53() {
     ));
 
     let mut consensus_key_elsewhere = companion();
-    consensus_key_elsewhere.enrolled.insert(hash(1), key(1));
+    add_baker(&mut consensus_key_elsewhere, 1);
     assert!(reports_lockout(
         consensus_key_elsewhere,
         Attribution::UnverifiedBakerHost
@@ -148,7 +152,7 @@ fn a_baker_host_needs_no_confirmation_from_the_chain_r53() {
 fn the_chain_refutes_an_imitator_before_an_alert_can_fire_r53() {
     let mut recovered = between_rights(300);
     the_key(&mut recovered).last_signed.clear();
-    the_key(&mut recovered).last_miss_age_s = None;
+    the_misses(&mut recovered).last_age_s = None;
 
     for quiet in [between_rights(40), recovered] {
         let mut imitated = quiet.clone();
@@ -172,14 +176,14 @@ fn an_imitator_on_the_baker_host_changes_nothing_while_no_signature_is_due_r53()
     idle_pair.enrolled.get_mut(&hash(1)).unwrap().last_signed = last_signed;
 
     let mut with_other_baker = idle_pair.clone();
-    with_other_baker.enrolled.insert(hash(2), key(2));
+    add_baker(&mut with_other_baker, 2);
 
     let mut pending = companion_from_cycle(Some(9_000));
     the_key(&mut pending).last_signed.clear();
 
     let mut retired = companion();
     without_rights(&mut retired, 7200);
-    retired.enrolled.insert(hash(1), key(1));
+    add_baker(&mut retired, 1);
 
     let reports = [
         between_rights(300),
@@ -198,10 +202,8 @@ fn a_key_without_rights_cannot_be_locked_out_r53() {
     let key = the_key(&mut unregistered);
     key.last_signed.clear();
     key.has_watermarks = false;
-    key.unlisted_by = key.delegate.take().map(|mut delegate| {
-        delegate.keys.clear();
-        delegate
-    });
+    key.baker = Some(BakerLink::Intended(hash(5000)));
+    the_baker(&mut unregistered).registration.keys[0].hash = hash(1);
     assert!(!reports_lockout(unregistered, Attribution::Stranger));
 
     for name in ["pending key", "manager key that only votes"] {

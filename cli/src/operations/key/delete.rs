@@ -105,11 +105,10 @@ async fn check_shares_can_sign(
         ));
     };
 
-    // Only a node that has a secret for the key reports `deterministic`.
     let has_failing_holder = statuses
         .iter()
         .flat_map(|node| &node.keys)
-        .any(|status| status.deterministic.is_some() && status.error.is_some());
+        .any(|status| status.is_held() && status.error.is_some());
     if has_failing_holder || distribution.can_sign(own_id) != Some(true) {
         return Err(refusal(
             key,

@@ -44,7 +44,7 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
                 Some(held_shares) => held_shares.has_whole_key,
                 // A node reports `deterministic` only for a key that is in one of its keystores.
                 // As it has listed no share, we take that to be the full key.
-                None => report.keys.iter().any(|key| key.deterministic.is_some()),
+                None => report.keys.iter().any(|key| key.is_held()),
             };
 
             if has_full_key {

@@ -5,8 +5,6 @@ use test_kit::octez_node::{CYCLE, MockOctezNode};
 use tezos::ChainId;
 
 use super::*;
-use crate::chain_monitor::bakers::KnownBakers;
-use crate::chain_monitor::poll::SharedResponses;
 use crate::octez_node::OctezNode;
 
 /// Two levels with a commitment in the first cycle.
@@ -46,11 +44,9 @@ impl Fixture {
         let position = json!({ "level": level, "cycle": 1, "cycle_position": position });
         let poll = Poll {
             node: &node,
-            bakers: KnownBakers::default(),
             position: serde_json::from_value(position).unwrap(),
             now_s: 0,
             minute: Duration::ZERO,
-            shared: SharedResponses::default(),
         };
 
         let signed_for = |level: Level| (Some(level.get()) == self.signed).then_some(self.baker);

@@ -1,4 +1,5 @@
 use serde_json::json;
+use status::Cycle;
 use test_kit::octez_node::{CYCLE, MockOctezNode};
 use tezos::ChainId;
 
@@ -8,7 +9,8 @@ struct Fixture {
     chain: MockOctezNode,
     node: OctezNode,
     baker: PublicKeyHash,
-    tally: Tally,
+    heads: ChainTally,
+    tally: BakerTally,
 }
 
 impl Fixture {
@@ -20,9 +22,15 @@ impl Fixture {
         chain.facts().missed_at = missed.to_vec();
         chain.stub("constants", json!({ "blocks_per_cycle": CYCLE }));
 
-        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
-        tally.set_cycle(head / CYCLE, 0);
+        let cycle = Cycle {
+            number: head / CYCLE,
+            first_level: 0,
+            length: None,
+        };
+        let mut tally = BakerTally::default();
+        tally.set_cycle(cycle.number);
         Self {
+            heads: ChainTally::new(ChainId::MAINNET, cycle),
             node: chain.head().parse().unwrap(),
             chain,
             baker,
@@ -33,9 +41,11 @@ impl Fixture {
     async fn refresh(&mut self) -> Result<Misses, Unusable> {
         let participation = Participation {
             node: &self.node,
-            baker: self.baker,
+            address: self.baker,
         };
-        participation.refresh(&mut self.tally, 0).await
+        participation
+            .refresh(&mut self.heads, &mut self.tally, 0)
+            .await
     }
 }
 
@@ -86,14 +96,14 @@ async fn a_miss_that_the_reset_hides_from_a_poll_is_found_afterward_r56() {
     let mut fixture = Fixture::new(CYCLE - 11, &[CYCLE - 5]);
     fixture.refresh().await.unwrap();
     fixture.chain.facts().level = CYCLE - 1;
-    fixture.tally.head = Level::new(CYCLE - 1);
+    fixture.heads.head = Level::new(CYCLE - 1).unwrap();
     fixture.refresh().await.unwrap();
 
     fixture.chain.facts().level = CYCLE + 9;
     let position = fixture.node.cycle_position().await.unwrap();
     let participation = Participation {
         node: &fixture.node,
-        baker: fixture.baker,
+        address: fixture.baker,
     };
     let misses = participation
         .finish_cycle(&mut fixture.tally, position)

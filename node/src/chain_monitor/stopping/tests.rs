@@ -73,7 +73,7 @@ async fn race(
         assert_eq!(key.generation, 3, "a stop that holds must not be repeated");
     }
 
-    monitor.records.expire_findings(&state);
+    monitor.records.expire_proofs(&state);
     let proof = monitor
         .records
         .all()

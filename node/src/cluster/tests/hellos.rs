@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::simulated::bootstrapped;
 use super::simulation::{Node, World, address, key, lock};
 use crate::cluster::View;
-use crate::hello::ChainMonitorReport;
+use crate::hello::RecordsReport;
 use crate::peers::transport::{
     CallError, PACKET_MAX, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
 };
@@ -123,22 +123,22 @@ async fn tapped_cluster() -> (BTreeMap<NodeId, Node>, Tap) {
 /// hello.
 async fn assert_update_arrives(nodes: &BTreeMap<NodeId, Node>, text: &str) {
     for id in [1, 2].map(NodeId) {
-        let report = ChainMonitorReport {
-            blind: Some(text.to_owned()),
-            ..ChainMonitorReport::default()
+        let report = RecordsReport {
+            unmonitored_reason: Some(text.to_owned()),
+            ..RecordsReport::default()
         };
         nodes[&id]
             .cluster
-            .update_hello_extensions(|extensions| extensions.chain_monitor = Some(report));
+            .update_hello_extensions(|extensions| extensions.records = Some(report));
     }
     sleep(Duration::from_millis(650)).await;
 
     for (receiver, sender) in [(NodeId(1), NodeId(2)), (NodeId(2), NodeId(1))] {
         let report = nodes[&receiver].cluster.view().borrow().peers[&sender]
             .extensions
-            .chain_monitor
+            .records
             .clone();
-        assert_eq!(report.unwrap().blind.as_deref(), Some(text));
+        assert_eq!(report.unwrap().unmonitored_reason.as_deref(), Some(text));
     }
 }
 
