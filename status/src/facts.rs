@@ -10,6 +10,7 @@ mod dal;
 mod key;
 mod misses;
 mod node;
+mod recent_readings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

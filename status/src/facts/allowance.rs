@@ -8,21 +8,12 @@
 use serde::{Deserialize, Serialize};
 use tezos::Level;
 
-use super::{BLOCK_TIME_S, DalSlots};
+use super::DalSlots;
+use super::recent_readings::{Reading, RecentReadings, WINDOW_LEVELS, percent, scale};
 
 /// From this use of an allowance on, further misses raise an alert. It takes two hours of rights,
 /// which routine maintenance never approaches.
 const ALERT_PERCENT: u32 = 25;
-
-/// A baker is *still missing* slots if it has missed this share of those in the [`WINDOW_LEVELS`].
-const STILL_MISSING_PERCENT: u32 = 20;
-
-/// Half an hour on Mainnet.
-const WINDOW_LEVELS: u64 = 30 * 60 / BLOCK_TIME_S;
-
-/// The levels between the readings that we keep. They travel in every status message, so they must
-/// be few.
-const KEPT_READING_LEVELS: u64 = WINDOW_LEVELS / 8;
 
 /// The chain pays DAL rewards to a baker that has attested 64% of its slots.
 const DAL_ALLOWED_PERCENT: u64 = 36;
@@ -194,20 +185,32 @@ impl CycleReadings {
     fn judge_dal(&mut self) {
         let used_percent = self.dal_allowance().map_or(0, |dal| dal.used_percent);
         let is_explained = self.attestations_explain_dal_misses(used_percent);
+        let (length, slots_left) = (self.length, self.dal_slots_left());
         let Some(dal) = &mut self.dal else {
             return;
         };
 
         // A lost attestation takes its DAL slots with it, which says nothing about the DAL node.
         if is_explained {
-            dal.recent.kept = Vec::from_iter(dal.recent.latest);
+            dal.recent.forget_history();
         }
 
         let has_evidence = used_percent >= ALERT_PERCENT
             && dal.missed_readings >= DAL_MISSED_READINGS_MIN
             && dal.recent.missed_readings() >= DAL_RECENT_MISSED_READINGS_MIN;
         dal.is_running_out =
-            (dal.is_running_out || has_evidence) && dal.recent.is_missing_within(WINDOW_LEVELS);
+            (dal.is_running_out || has_evidence) && dal.recent.is_still_missing(slots_left, length);
+    }
+
+    /// Returns how many more DAL slots the baker can miss, if they keep arriving at the same rate.
+    fn dal_slots_left(&self) -> Option<u32> {
+        let Reading(elapsed, missed, due) = self.dal.as_ref()?.recent.latest?;
+        let allowed = scale(
+            due,
+            u64::from(self.length?).saturating_mul(DAL_ALLOWED_PERCENT),
+            u64::from(elapsed).saturating_mul(100),
+        )?;
+        allowed.checked_sub(missed)
     }
 
     /// Returns whether the baker has missed enough attestations lately to account for the DAL slots
@@ -287,11 +290,14 @@ impl CycleReadings {
     fn attestation_allowance(&self) -> Option<Allowance> {
         let slots = self.attestations?;
         let used_percent = percent(slots.missed, slots.allowed)?;
+        let slots_left = slots.allowed.checked_sub(slots.missed);
         Some(Allowance {
             used_percent,
             is_lost: slots.missed > slots.allowed,
             is_running_out: used_percent >= ALERT_PERCENT
-                && self.recent_attestations.is_missing_within(WINDOW_LEVELS),
+                && self
+                    .recent_attestations
+                    .is_still_missing(slots_left, self.length),
         })
     }
 
@@ -329,79 +335,4 @@ impl CycleReadings {
             .saturating_add(1)
             .saturating_sub(self.first_level)
     }
-}
-
-/// The elapsed levels, the missed slots and the slots that were due, all since the cycle began. This
-/// is a tuple because its JSON is much shorter that way.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-struct Reading(u32, u32, u32);
-
-/// Enough readings to tell what was missed in the [`WINDOW_LEVELS`].
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-struct RecentReadings {
-    /// In ascending order. The first is the last one from before the window, if we have any.
-    kept: Vec<Reading>,
-    latest: Option<Reading>,
-}
-
-impl RecentReadings {
-    fn add(&mut self, reading: Reading) {
-        let Reading(now, ..) = reading;
-        let age = |Reading(then, ..): &Reading| u64::from(now.saturating_sub(*then));
-
-        self.latest = Some(reading);
-        if self
-            .kept
-            .last()
-            .is_none_or(|last| age(last) >= KEPT_READING_LEVELS)
-        {
-            self.kept.push(reading);
-        }
-        while self
-            .kept
-            .get(1)
-            .is_some_and(|second| age(second) >= WINDOW_LEVELS)
-        {
-            self.kept.remove(0);
-        }
-    }
-
-    /// Returns how many of the kept readings have shown new misses.
-    fn missed_readings(&self) -> usize {
-        let pairs = self.kept.iter().zip(self.kept.iter().skip(1));
-        pairs
-            .filter(|(Reading(_, before, _), Reading(_, after, _))| after > before)
-            .count()
-    }
-
-    /// Returns whether a substantial share of the slots in about this many `levels` was missed.
-    fn is_missing_within(&self, levels: u64) -> bool {
-        let Some(Reading(now, missed, due)) = self.latest else {
-            return false;
-        };
-        let is_old_enough =
-            |Reading(then, ..): &&Reading| u64::from(now.saturating_sub(*then)) >= levels;
-        let baseline = self.kept.iter().rfind(is_old_enough);
-        let Some(Reading(_, missed_then, due_then)) = baseline.or_else(|| self.kept.first()) else {
-            return false;
-        };
-
-        let missed_percent = percent(
-            missed.saturating_sub(*missed_then),
-            due.saturating_sub(*due_then),
-        );
-        missed_percent.is_some_and(|percent| percent >= STILL_MISSING_PERCENT)
-    }
-}
-
-fn percent(part: u32, whole: u32) -> Option<u32> {
-    scale(part, 100, whole.into())
-}
-
-/// Multiplies by a fraction, and rounds down. Returns `None` if the denominator is 0.
-fn scale(value: u32, numerator: u64, denominator: u64) -> Option<u32> {
-    let scaled = u64::from(value)
-        .saturating_mul(numerator)
-        .checked_div(denominator)?;
-    Some(u32::try_from(scaled).unwrap_or(u32::MAX))
 }

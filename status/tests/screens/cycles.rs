@@ -147,6 +147,17 @@ fn play(
     random: &mut Random,
     is_faulty: impl Fn(u32) -> bool,
 ) -> Outcome {
+    play_faults(case, statuses, random, |now| {
+        is_faulty(now).then_some(case.fault)
+    })
+}
+
+fn play_faults(
+    case: Case,
+    statuses: &Statuses,
+    random: &mut Random,
+    fault_at: impl Fn(u32) -> Option<Fault>,
+) -> Outcome {
     #[expect(
         clippy::as_conversions,
         clippy::cast_possible_truncation,
@@ -171,15 +182,15 @@ fn play(
     let mut outcome = Outcome::default();
 
     for now in 0..CYCLE - 1 {
-        let (is_down, has_reading, loses_dal) = match case.fault {
-            _ if !is_faulty(now) => (false, true, false),
-            Fault::BakerCrashes { down, up } => (now % (down + up) < down, true, false),
-            Fault::OctezNodeCrashes { down, up } => {
+        let (is_down, has_reading, loses_dal) = match fault_at(now) {
+            None => (false, true, false),
+            Some(Fault::BakerCrashes { down, up }) => (now % (down + up) < down, true, false),
+            Some(Fault::OctezNodeCrashes { down, up }) => {
                 let is_down = now % (down + up) < down;
                 (is_down, !is_down, false)
             }
-            Fault::LateAttestations(share) => (random.fraction() < share, true, false),
-            Fault::FlakyDalNode(share) => (false, true, random.fraction() < share),
+            Some(Fault::LateAttestations(share)) => (random.fraction() < share, true, false),
+            Some(Fault::FlakyDalNode(share)) => (false, true, random.fraction() < share),
         };
         if !is_down {
             attested_level = Some(level(FIRST_LEVEL + now));
@@ -392,6 +403,70 @@ fn a_large_baker_is_alerted_for_a_fault_for_its_relapse_and_at_half_of_the_allow
         let at_half = topic.replace("dal", "dal_half");
         let topics = Vec::from_iter(alerts.map(|(_, topic)| topic));
         assert_eq!(topics, [topic, topic, &at_half], "{case:?}");
+    }
+}
+
+/// Plays a cycle that begins with an outage of this many levels, and then has the case's fault.
+fn play_after_outage(
+    case: Case,
+    outage: u32,
+    statuses: &Statuses,
+    random: &mut Random,
+    is_faulty: impl Fn(u32) -> bool,
+) -> Outcome {
+    play_faults(case, statuses, random, |now| {
+        if now < outage {
+            return Some(Fault::BakerCrashes { down: 1, up: 0 });
+        }
+        is_faulty(now).then_some(case.fault)
+    })
+}
+
+#[test]
+fn a_low_rate_of_misses_alerts_if_it_would_exhaust_the_allowance_r55() {
+    for fault in [
+        Fault::BakerCrashes { down: 14, up: 86 },
+        Fault::BakerCrashes { down: 25, up: 150 },
+        Fault::OctezNodeCrashes { down: 14, up: 86 },
+        Fault::LateAttestations(0.14),
+    ] {
+        for (baker_size, dal_rate) in BAKER_SIZES.into_iter().zip(DAL_RATES) {
+            let case = Case {
+                baker_size,
+                dal_rate,
+                fault,
+            };
+            let in_time = rate("paged before the loss", case, |statuses, random| {
+                let outage = 6 * HOUR + random.below(HOUR);
+                let outcome = play_after_outage(case, outage, statuses, random, |_| true);
+
+                // The outage's own alert is over by then, and a page takes five minutes.
+                let urgent = outcome.urgent.iter().filter(|at| **at > outage + HOUR);
+                let urgent = Vec::from_iter(urgent);
+                let pages = |minutes: &[&u32]| minutes[5] - minutes[0] == 5 * MINUTE;
+                outcome.used_percent(CYCLE - 2) < 100 || urgent.windows(6).any(pages)
+            });
+            assert!(in_time >= 0.95, "{case:?}: {in_time}");
+        }
+    }
+}
+
+#[test]
+fn stray_misses_and_a_restart_page_nobody_although_little_allowance_is_left_r55() {
+    for (baker_size, dal_rate) in BAKER_SIZES.into_iter().zip(DAL_RATES) {
+        let case = Case {
+            baker_size,
+            dal_rate,
+            fault: Fault::BakerCrashes { down: 1, up: 0 },
+        };
+        let alerted = rate("urgent again", case, |statuses, random| {
+            let outage = 7 * HOUR;
+            let stopped = outage + 2 * HOUR + random.below(8 * HOUR);
+            let is_down = |now| (stopped..stopped + 2 * MINUTE).contains(&now);
+            let outcome = play_after_outage(case, outage, statuses, random, is_down);
+            outcome.urgent.iter().any(|at| *at > outage + HOUR)
+        });
+        assert!(alerted <= 0.05, "{case:?}: {alerted}");
     }
 }
 
