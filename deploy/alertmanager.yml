@@ -15,8 +15,11 @@ route:
       repeat_interval: 30m
 
 inhibit_rules:
-  # Page once for an outage, with the alert that names its cause.
-  - source_matchers: ['severity="page"', 'alertname!="QuorateUrgentProblem"']
+  # Page once for an outage, with the alert that names its cause. The excepted alerts can last for days
+  # with one baker, so they would hide another baker's outage.
+  - source_matchers:
+      - severity="page"
+      - alertname!~"QuorateUrgentProblem|QuorateDeactivated|QuorateDenounced|QuorateOtherSigner|QuorateRival"
     target_matchers: [alertname="QuorateUrgentProblem"]
     equal: [job]
 

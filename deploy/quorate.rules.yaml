@@ -14,30 +14,30 @@ groups:
   - name: quorate
     interval: 15s
     rules:
-      # The first two rules are general: they fire for whatever suspends the monitoring pings. The
-      # others are more specific, and often faster. alertmanager.yml shows how to avoid two pages for
-      # one outage.
+      # The first two rules are general: they fire for whatever suspends the monitoring pings. They fire
+      # separately for each baker, and once for a problem of the whole cluster. The others are more
+      # specific, and often faster. alertmanager.yml shows how to avoid two pages for one outage.
       - alert: QuorateUrgentProblem
         # A node that is joining or cut off reports an outage that the cluster doesn't have, so its
         # view counts only if no node is ready. The delay equals the grace time of the pings.
         expr: |
-          max by (job) (
+          max by (job, delegate) (
             quorate_problem_severity{cost=~"stake|now"}
               unless on (job, instance) (quorate_ready == 0 and on (job) quorate_ready == 1)
           )
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: Your baker is losing rewards, or its stake is at risk
+          summary: Your baker{{ with $labels.delegate }} {{ . }}{{ end }} is losing rewards, or its stake is at risk
           description: Run `quorate status` for the cause and the fix.
 
       - alert: QuorateNeedsAttention
         # Bridge short gaps, or a node in a crash loop would never fire the alert.
-        expr: max by (job, topic) (max_over_time(quorate_problem_severity{cost="soon"}[75s]))
+        expr: max by (job, topic, delegate) (max_over_time(quorate_problem_severity{cost="soon"}[75s]))
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: Quorate has a problem that you should fix soon
+          summary: Quorate has a problem that you should fix soon{{ with $labels.delegate }}, for baker {{ . }}{{ end }}
           description: Run `quorate status` for the cause and the fix.
 
       - alert: QuorateNoLeader

@@ -4,6 +4,7 @@
 
 pub mod describe;
 pub mod plan;
+pub(crate) mod shared_clients;
 pub mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};

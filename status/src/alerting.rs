@@ -10,6 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use tezos::PublicKeyHash;
+
 use crate::{Code, Problem, Severity, Status};
 
 /// How long a problem must last to escalate, and a [`Severity::Soon`] problem to trigger an alert.
@@ -21,10 +23,13 @@ const PAUSE_MINUTES: u64 = 10;
 const REPEAT_MINUTES: u64 = 24 * 60;
 
 /// What an alert is about. Each topic has its own grace period, so one can't delay another.
+///
+/// Two bakers' problems are different topics, although their names are the same.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Topic {
     code: Code,
     aspect: Option<&'static str>,
+    delegate: Option<PublicKeyHash>,
 }
 
 impl Topic {
@@ -49,6 +54,7 @@ impl Topic {
                 problem.code
             },
             aspect: problem.aspect,
+            delegate: problem.delegate,
         }
     }
 }
@@ -67,14 +73,20 @@ impl fmt::Display for Topic {
 /// JSON output, because alerting rules set their own `severity`.
 pub fn severity_labels(status: &Status) -> BTreeSet<Vec<(&'static str, String)>> {
     status
-        .problems()
+        .all_problems()
         .iter()
         .map(|problem| {
-            vec![
+            let mut labels = vec![
                 ("code", problem.code.name().to_owned()),
                 ("cost", problem.severity.name().to_owned()),
                 ("topic", Topic::of(problem).to_string()),
-            ]
+            ];
+            labels.extend(
+                problem
+                    .delegate
+                    .map(|baker| ("delegate", baker.to_string())),
+            );
+            labels
         })
         .collect()
 }
@@ -91,7 +103,7 @@ pub struct AlertState {
 impl AlertState {
     /// Records the status, and returns why pings must pause.
     pub fn pause_reason(&mut self, status: &Status, now_ms: u64) -> Option<String> {
-        let mut problems = status.problems();
+        let mut problems = status.all_problems().to_vec();
         problems.retain(|problem| problem.severity == Severity::Soon);
         let overdue = self.imminent.update(&problems, now_ms, status.minute_ms);
 
@@ -108,7 +120,7 @@ impl AlertState {
 
     /// Records the status, and returns the next value of [`Facts::lasting`](crate::Facts::lasting).
     pub fn lasting_topics(&mut self, status: &Status, now_ms: u64) -> BTreeSet<Topic> {
-        let mut problems = status.problems();
+        let mut problems = status.all_problems().to_vec();
         problems.retain(|problem| problem.escalates);
 
         let overdue = self.escalating.update(&problems, now_ms, status.minute_ms);

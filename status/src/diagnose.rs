@@ -97,6 +97,7 @@ pub(crate) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     }
 
     for problem in &mut problems {
+        attribute_to_baker(facts, problem);
         if problem.escalates && facts.lasting.contains(&Topic::of(problem)) {
             problem.severity = problem.severity.min(Severity::Soon);
         }
@@ -112,6 +113,16 @@ pub(crate) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     problems.retain(|problem| seen.insert(problem.diagnosis.clone()));
     problems.sort_by_key(|problem| (problem.severity, problem.code));
     problems
+}
+
+/// Makes a problem with one key a problem of its baker, unless the key is only an example.
+fn attribute_to_baker(facts: &IndexedFacts<'_>, problem: &mut Problem) {
+    let affects_all_bakers =
+        problem.code == Code::BlocksWithheld || facts.enabled_keys().next().is_none();
+    if problem.delegate.is_none() && !affects_all_bakers {
+        problem.delegate = problem.key.and_then(|key| facts.key(key)?.baker_address());
+    }
+    problem.diagnosis = facts.name_baker(std::mem::take(&mut problem.diagnosis), problem.delegate);
 }
 
 /// Diagnoses the cluster from a node that isn't joining, starting, stopping or removed.

@@ -201,7 +201,8 @@ impl Evidence<'_> {
     /// Chooses the headline when no problem is urgent. The worst news takes precedence.
     fn judge_activity(&self, problems: &[Problem]) -> Headline {
         if let Some(key) = self.key_with(Activity::Stopped) {
-            return Headline::new(Outlook::Bad, MISSING, &describe_attestation_gap(key));
+            let reason = self.about(key, describe_attestation_gap(key));
+            return Headline::new(Outlook::Bad, MISSING, &reason);
         }
         if let Some(headline) = self.silence_after_misses() {
             return headline;
@@ -210,14 +211,17 @@ impl Evidence<'_> {
             if self.has_recovered() {
                 let age = duration(attestation_gap_s(key));
                 let reason = format!("it missed earlier levels, but last attested {age} ago");
-                return warning(RESUMED, &reason);
+                return warning(RESUMED, &self.about(key, reason));
             }
 
             let reason = format!(
                 "at least one for {} was not signed or did not reach the chain",
                 key.hash
             );
-            return warning("your baker has missed recent attestations", &reason);
+            return warning(
+                "your baker has missed recent attestations",
+                &self.about(key, reason),
+            );
         }
 
         if let Some(key) = self.working_key() {
@@ -331,6 +335,10 @@ impl Evidence<'_> {
     fn describe_wait(&self, key: KeyView<'_>) -> Option<String> {
         let notice = activation_notice(self.facts, key)?;
         Some(format!("{} {notice}", key.hash))
+    }
+
+    fn about(&self, key: KeyView<'_>, reason: String) -> String {
+        self.facts.name_baker(reason, key.baker_address())
     }
 
     fn working_key(&self) -> Option<KeyView<'_>> {

@@ -2,7 +2,7 @@
 //!
 //! Searching those keys every time would make the status quadratic in their number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use rules::state::KeyRole;
@@ -15,6 +15,7 @@ pub(crate) struct IndexedFacts<'a> {
     facts: &'a Facts,
     highest_signed: BTreeMap<Option<ChainId>, (Level, u64)>,
     main_keys: BTreeMap<PublicKeyHash, KeyView<'a>>,
+    has_several_bakers: bool,
     has_key_list: bool,
     /// Whether an enabled consensus key on the monitored chain belongs to no baker that we know.
     pub(crate) has_key_without_baker: bool,
@@ -40,10 +41,15 @@ impl<'a> IndexedFacts<'a> {
             }
         }
 
+        let bakers: BTreeSet<_> = facts
+            .all_keys()
+            .filter_map(KeyView::baker_address)
+            .collect();
         Self {
             facts,
             highest_signed,
             main_keys,
+            has_several_bakers: bakers.len() > 1,
             has_key_list: facts
                 .enabled_keys()
                 .filter_map(KeyView::baker)
@@ -74,6 +80,16 @@ impl<'a> IndexedFacts<'a> {
             let main_key = self.main_keys.get(&baker.address());
             main_key.is_some_and(|main_key| main_key.hash == key.hash)
         })
+    }
+
+    /// Adds a baker's address to a text about it, unless the reader can't be in doubt.
+    pub(crate) fn name_baker(&self, text: String, baker: Option<PublicKeyHash>) -> String {
+        match baker.map(|baker| baker.to_string()) {
+            Some(baker) if self.has_several_bakers && !text.contains(&baker) => {
+                format!("{text} (baker {baker})")
+            }
+            Some(_) | None => text,
+        }
     }
 }
 

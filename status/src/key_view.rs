@@ -7,7 +7,8 @@ use rules::state::KeyRole;
 use tezos::{Level, PublicKeyHash};
 
 use crate::{
-    Activation, BakerFacts, BakerLink, ChainFacts, Cycle, Delegate, Facts, KeyFacts, MissFacts,
+    Activation, BakerFacts, BakerLink, ChainFacts, Cycle, Delegate, Facts, KeyFacts, KeyState,
+    MissFacts,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +119,24 @@ impl<'a> KeyView<'a> {
             delegate: delegate.address,
             cycle: delegate.activation_cycle(self.hash)?,
         })
+    }
+
+    /// Returns what the key's baker uses it for, if the chain shows that.
+    pub(crate) fn state(self) -> Option<KeyState> {
+        let delegate = &self.confirmed_baker()?.registration;
+        if delegate.keys.is_empty() {
+            return None;
+        }
+        if delegate.signs_with(self.hash) || self.has_attested_since_poll() {
+            return Some(KeyState::Active);
+        }
+        if self.activation().is_some() {
+            return Some(KeyState::Pending);
+        }
+
+        // A manager key that is only here for voting has never been anything else.
+        let was_for_baking = self.hash != delegate.address || !self.last_signed.is_empty();
+        was_for_baking.then_some(KeyState::Replaced)
     }
 
     /// Returns whether the key's last 27 attestations span at most 30 levels, not counting outages.

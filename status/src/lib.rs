@@ -11,6 +11,7 @@ mod diagnose;
 mod facts;
 mod headline;
 mod indexed_facts;
+mod key_groups;
 mod key_view;
 mod labels;
 pub mod manual;
@@ -38,6 +39,7 @@ pub use facts::{
     NodeFacts, NodeReport, RecentMisses, Role, SeedNonces, StuckReason, UnreachableReason,
 };
 pub use headline::{Headline, Outlook};
+pub use key_groups::KeyGroup;
 pub use key_view::KeyView;
 pub use labels::{Code, Reason, Severity};
 pub use migration::{KeyHistory, OwnKey, Phase};

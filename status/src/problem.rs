@@ -27,6 +27,9 @@ pub struct Problem {
     pub commands: Vec<String>,
     /// The affected key, if the problem concerns a single key.
     pub key: Option<PublicKeyHash>,
+    /// The affected baker, if the problem concerns a single one and we know which.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delegate: Option<PublicKeyHash>,
     /// Whether `quorate check` passes despite this problem.
     #[serde(
         default,
@@ -55,6 +58,7 @@ impl Problem {
             fix: String::new(),
             commands: Vec::new(),
             key: None,
+            delegate: None,
             is_advisory: false,
             node: None,
             aspect: None,
@@ -89,6 +93,13 @@ impl Problem {
     pub(crate) fn with_key(self, key: PublicKeyHash) -> Self {
         Self {
             key: Some(key),
+            ..self
+        }
+    }
+
+    pub(crate) fn with_delegate(self, delegate: PublicKeyHash) -> Self {
+        Self {
+            delegate: Some(delegate),
             ..self
         }
     }

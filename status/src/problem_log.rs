@@ -4,14 +4,11 @@
 //! log nor hide another one. A change that exceeds the budget waits for it, and is logged late if it
 //! still holds.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use rules::NodeId;
 use tezos::PublicKeyHash;
 
-use crate::diagnose::diagnose;
-use crate::indexed_facts::IndexedFacts;
 use crate::{Code, Problem, Severity, Status, Topic};
 
 const LINES_MAX: usize = 12;
@@ -30,7 +27,7 @@ pub enum ProblemChange {
 pub struct ProblemLog {
     logged: BTreeMap<Identity, Problem>,
     /// When each budget was recently drawn on.
-    lines_at_ms: BTreeMap<(Topic, Severity), Vec<u64>>,
+    lines_at_ms: BTreeMap<(String, Severity), Vec<u64>>,
 }
 
 /// Recognizes a problem over time. Its text can't, because it contains ages and counts.
@@ -40,6 +37,8 @@ struct Identity {
     aspect: Option<&'static str>,
     node: Option<NodeId>,
     key: Option<PublicKeyHash>,
+    /// Set only without a key, whose problem stays the same when we learn of its baker.
+    delegate: Option<PublicKeyHash>,
 }
 
 impl ProblemLog {
@@ -52,7 +51,7 @@ impl ProblemLog {
 
         let current = by_identity(status.problems());
         // The status lists only a few problems of each kind.
-        let unabridged = LazyCell::new(|| by_identity(diagnose(&IndexedFacts::new(&status.facts))));
+        let unabridged = by_identity(status.all_problems().to_vec());
         let mut changes = Vec::new();
 
         // A node that can't judge the cluster omits most problems, although they may not be over.
@@ -84,9 +83,11 @@ impl ProblemLog {
 
     /// Takes one line from a problem's budget, or returns `false` if it is exhausted.
     fn take_line(&mut self, problem: &Problem, now_ms: u64) -> bool {
+        // All bakers share a budget, or the volume would grow with their number.
+        let topic = Topic::of(problem).to_string();
         let times = self
             .lines_at_ms
-            .entry((Topic::of(problem), problem.severity))
+            .entry((topic, problem.severity))
             .or_default();
         if times.len() >= LINES_MAX {
             return false;
@@ -106,6 +107,7 @@ fn by_identity(sorted: Vec<Problem>) -> BTreeMap<Identity, Problem> {
             aspect: problem.aspect,
             node: problem.node,
             key: problem.key,
+            delegate: problem.delegate.filter(|_| problem.key.is_none()),
         };
         problems.entry(identity).or_insert(problem);
     }

@@ -16,8 +16,8 @@ use crate::diagnose::{activation_notice, bakers, diagnose, load_balancers};
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{count_noun, explain_unsupported_version};
 use crate::{
-    Activation, Allowances, Code, Facts, Headline, KeyFacts, KeyView, OtherSignerProof, Problem,
-    Reason, RejectedRequest, Severity,
+    Activation, Allowances, Code, Facts, Headline, KeyFacts, KeyState, KeyView, OtherSignerProof,
+    Problem, Reason, RejectedRequest, Severity,
 };
 
 /// Limits problems of one kind, which would otherwise bury the rest in a cluster with many keys.
@@ -31,6 +31,9 @@ pub struct Status {
     #[serde(flatten)]
     pub facts: Facts,
     problems: Vec<Problem>,
+    /// The same list before similar problems were left out, if any were.
+    #[serde(skip)]
+    unabridged: Option<Vec<Problem>>,
     /// The text of each problem that can cost rewards.
     pub warnings: Vec<String>,
     pub signing: Headline,
@@ -72,6 +75,7 @@ impl Status {
                 .first()
                 .filter(|problem| problem.stops_baking())
                 .map(Problem::to_string),
+            unabridged: (diagnosed.len() > problems.len()).then_some(diagnosed),
             problems,
             load_balancers: load_balancers(&Vec::from_iter(facts.reachable_voters())),
             keys,
@@ -83,6 +87,19 @@ impl Status {
     /// Returns the problems, most serious first.
     pub fn problems(&self) -> Vec<Problem> {
         self.problems.clone()
+    }
+
+    /// Includes the problems that only appear as a number on a screen, because each must still alert.
+    pub(crate) fn all_problems(&self) -> &[Problem] {
+        self.unabridged.as_ref().unwrap_or(&self.problems)
+    }
+
+    /// Returns whether the keys are listed under their bakers.
+    pub fn has_several_bakers(&self) -> bool {
+        let mut bakers = self.keys.iter().filter_map(|key| key.delegate);
+        bakers
+            .next()
+            .is_some_and(|first| bakers.any(|other| other != first))
     }
 
     /// Returns whether the node that sent this status can run beside this program.
@@ -219,6 +236,10 @@ fn collapse_similar(sorted: &[Problem]) -> Vec<Problem> {
             && let Some(last) = problems.last_mut()
         {
             last.diagnosis = format!("{} (and {omitted} more like it)", last.diagnosis);
+            // It now stands for the others, so no baker host may dismiss it as another baker's.
+            let mut others = similar.iter().skip(SIMILAR_PROBLEMS_MAX);
+            last.delegate
+                .take_if(|baker| others.any(|other| other.delegate != Some(*baker)));
         }
     }
     problems
@@ -228,6 +249,12 @@ fn collapse_similar(sorted: &[Problem]) -> Vec<Problem> {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct KeyCycleStats {
     pub key: PublicKeyHash,
+    /// The address of the key's baker, if it is known.
+    #[serde(default)]
+    pub delegate: Option<PublicKeyHash>,
+    /// What that baker uses the key for, if the chain shows it.
+    #[serde(default)]
+    pub state: Option<KeyState>,
     /// A one-line summary.
     pub text: String,
     pub attestations: u32,
@@ -255,6 +282,8 @@ impl KeyCycleStats {
     fn new<'a>(facts: &IndexedFacts<'a>, key: KeyView<'a>, problem: Option<&Problem>) -> Self {
         Self {
             key: key.hash,
+            delegate: key.baker_address(),
+            state: key.state(),
             text: describe_key(facts, key),
             attestations: key.attestations,
             missed: key.misses().count,
@@ -310,7 +339,8 @@ fn describe_key(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> String {
     if key.is_presumed_retired {
         return format!("presumed retired; {counts}");
     }
-    if key.delegate().is_some() && !key.is_expected_to_bake() {
+    let is_idle = key.delegate().is_some() && !key.is_expected_to_bake();
+    if is_idle || key.state() == Some(KeyState::Replaced) {
         return format!("not the baker's active key; {counts}");
     }
     format!("{counts}{}", bakers::summary(&key))

@@ -27,12 +27,13 @@ impl Status {
             table.row(node_row(node));
         }
         sections.push(table.render().lines().map(str::to_owned).collect());
-        sections.push(
-            self.keys
+        for group in self.group_by_baker(Vec::from_iter(&self.keys), |key| key.key) {
+            let keys = group
+                .keys
                 .iter()
-                .map(|key| format!("{}  {}", key.key, key.text))
-                .collect(),
-        );
+                .map(|key| format!("{}  {}", key.key, key.text));
+            sections.push(group.heading.into_iter().chain(keys).collect());
+        }
 
         let mut rejected: Vec<_> = self
             .unexpected_rejections()

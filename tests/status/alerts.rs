@@ -244,6 +244,7 @@ fn the_dashboards_top_row_shows_the_present_in_the_right_colors() {
     for stat in panels.iter().filter(|panel| panel["type"] == "stat") {
         assert_eq!(stat["targets"][0]["instant"], true, "{stat}");
     }
+    assert_eq!(panels[0]["title"], "Baking");
     assert_eq!(panel("Leader")["options"]["textMode"], "name");
 
     // A panel without data has the color of its base step, which has no value.
@@ -256,7 +257,9 @@ fn the_dashboards_top_row_shows_the_present_in_the_right_colors() {
         ("Backup age", None, "red"),
         ("Backup age", Some(86_400), "green"),
         ("Backup age", Some(3 * 86_400), "red"),
-        ("Usable keys", Some(100), "text"),
+        ("Baking", None, "red"),
+        ("Baking", Some(0), "green"),
+        ("Baking", Some(1), "red"),
     ] {
         let steps = &panel(title)["fieldConfig"]["defaults"]["thresholds"]["steps"];
         let mut steps = steps.as_array().unwrap().iter();

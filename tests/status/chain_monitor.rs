@@ -1,5 +1,6 @@
 //! R24: the chain monitor disables a key when another signer uses it, and never otherwise.
 
+mod bakers;
 mod headline;
 mod look_back;
 mod losses;

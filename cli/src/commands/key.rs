@@ -112,7 +112,8 @@ pub(super) enum Command {
     /// `--operation` replace the entire list.
     ///
     /// Shows the changes and asks for confirmation. If someone else changes the key in the
-    /// meantime, the command fails without changing anything.
+    /// meantime, the command fails without changing anything. With several keys, nothing is
+    /// changed unless the edit suits all of them.
     #[command(after_help = examples::EDIT)]
     Edit(edit::EditArgs),
     /// Stop signing with a key on all nodes
@@ -120,6 +121,8 @@ pub(super) enum Command {
     /// The key keeps its policy and high watermarks. Before you start another signer, repeat this
     /// command until it prints `done`, because a node could otherwise still sign an earlier
     /// request.
+    ///
+    /// With several keys, it stops as many as it can, and prints `done` only once all have stopped.
     #[command(after_help = examples::DISABLE)]
     Disable(KeyArgs),
     /// Resume signing with a disabled key
@@ -127,6 +130,8 @@ pub(super) enum Command {
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
     /// for another signer with the same key. This requires the chain head, from `octez_node` in node.toml or
     /// from `--head`. Only a key that can't have a period on that chain resumes immediately.
+    ///
+    /// With several keys, none is enabled unless all of them can be.
     #[command(after_help = examples::ENABLE)]
     Enable(change::EnableArgs),
     /// Update the enrolled keys to match a file

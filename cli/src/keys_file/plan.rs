@@ -168,6 +168,7 @@ mod tests {
             shared: None,
             bakers: None,
             active_chains: [].into(),
+            delegate: None,
             enrolled: Some(enrolled),
         };
         KeyReports {

@@ -1,6 +1,8 @@
 //! Warns about key changes that are allowed, but would cost a baker signatures or expose its
 //! funds.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use node::admin::KeyReports;
 use rules::command::OperatorCommand;
 use rules::cost::{Permission, Risk, costliest};
@@ -10,6 +12,7 @@ use status::phrasing::join_with_and;
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
+use super::shared_clients::unaccepted;
 
 /// Returns the warnings that would apply after these commands and don't apply already.
 ///
@@ -43,7 +46,8 @@ fn warnings_for(reports: &KeyReports, state: &State) -> Vec<String> {
 
     let mut warnings = Vec::new();
     warnings.extend(missing_companion(&enabled));
-    warnings.extend(inconsistent_authorized_keys(&enabled));
+    warnings.extend(open_keys(&enabled));
+    warnings.extend(inconsistent_authorized_keys(reports, &enabled));
     warnings.extend(enabled.iter().copied().filter_map(duplicate_authorized_key));
     for key in &enabled {
         warnings.extend(incomplete_voting_policy(reports, key));
@@ -86,37 +90,54 @@ fn missing_companion(keys: &[&EnrolledKey]) -> Option<String> {
     ))
 }
 
-/// Octez fetches a single list of authorized keys from a signer, and authenticates every request
-/// with the first of them that is in its wallet.
-fn inconsistent_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
-    let (unauthenticated, authenticated): (Vec<_>, Vec<_>) = keys
+/// Octez fetches a single list of authorized keys from a signer, so this concerns the whole cluster.
+fn open_keys(keys: &[&EnrolledKey]) -> Option<String> {
+    let (open, authenticated): (Vec<_>, Vec<_>) = keys
         .iter()
         .copied()
         .partition(|key| key.policy.authorized_keys.is_empty());
-    let Some(first) = authenticated.first() else {
-        return Vec::new();
-    };
-
-    let mut warnings = Vec::new();
-    if !unauthenticated.is_empty() {
-        warnings.push(format!(
-            "some keys have authorized keys, but not {}. Octez uses one list for the whole \
-             cluster, so a baker stops if its wallet has no authorized key. Give each baker one: \
-             `quorate key edit KEY --authorized-key PUBLIC_KEY`",
-            join_hashes(&unauthenticated)
-        ));
+    if open.is_empty() || authenticated.is_empty() {
+        return None;
     }
 
-    let authorized_keys = first.policy.authorized_key_hashes();
-    if authenticated
+    Some(format!(
+        "some keys have authorized keys, but not {}. Octez uses one list for the whole cluster, so a \
+         baker stops if its wallet has no authorized key. Give each baker one: `quorate key edit KEY \
+         --authorized-key PUBLIC_KEY`",
+        join_hashes(&open)
+    ))
+}
+
+/// Each warning is about one key and one client, so that disabling a key never causes a new one.
+fn inconsistent_authorized_keys(reports: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
+    // A key whose baker is unknown is probably the only baker's.
+    let bakers: BTreeSet<_> = reports.keys.iter().filter_map(|key| key.delegate).collect();
+    let sole_baker = bakers.first().copied().filter(|_| bakers.len() == 1);
+
+    let mut keys_by_baker = BTreeMap::<_, Vec<_>>::new();
+    for key in keys
         .iter()
-        .any(|key| key.policy.authorized_key_hashes() != authorized_keys)
+        .filter(|key| !key.policy.authorized_keys.is_empty())
     {
-        warnings.push(format!(
-            "{} have different authorized keys. Octez authenticates every request with the first \
-             one in its wallet, so all keys of a baker need the same list",
-            join_hashes(&authenticated)
-        ));
+        let hash = key.public_key.hash();
+        let baker = reports.delegate(hash).or(sole_baker);
+        keys_by_baker
+            .entry(baker)
+            .or_default()
+            .push((hash, &key.policy));
+    }
+
+    let mut warnings = Vec::new();
+    for keys in keys_by_baker.values() {
+        let clients = keys.iter().flat_map(|(_, policy)| &policy.authorized_keys);
+        let clients: BTreeMap<_, _> = clients.map(|client| (client.hash(), client)).collect();
+        for (key, client) in unaccepted(&Vec::from_iter(clients.into_values()), keys) {
+            warnings.push(format!(
+                "{key} does not accept {client}, although another key does. The keys of one baker \
+                 must not have different authorized keys, because Octez authenticates every request \
+                 with the first one in its wallet"
+            ));
+        }
     }
     warnings
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Admin;
 use super::types::{KeyPolicyReport, KeyReport, KeyReports};
-use crate::facts::{granted_watermarks, leader_clock};
+use crate::facts::{KeyOwners, granted_watermarks, leader_clock};
 
 /// How long after its last signature a key counts as active on a chain.
 const ACTIVE_WINDOW_S: u64 = 3600;
@@ -21,6 +21,9 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         .cluster
         .supports_format(rules::command::AUTO_MODE_FORMAT);
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();
+    let records = admin.records.records();
+    let (tallies, records) = (records.tallies(), records.all());
+    let owners = KeyOwners::new(&tallies, &records);
     let state = admin.cluster.replica().map(|replica| replica.state());
 
     let mut keys = loaded.clone();
@@ -45,6 +48,7 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         }
 
         reports.push(KeyReport {
+            delegate: enrolled.and_then(|key| Some(owners.of(hash, key)?.address())),
             active_chains,
             public_key_hash: hash,
             public_key,

@@ -107,6 +107,11 @@ impl KeyReports {
         self.find(key)?.enrolled.as_ref()
     }
 
+    /// Returns the address of a key's baker, if it is known.
+    pub fn delegate(&self, key: PublicKeyHash) -> Option<PublicKeyHash> {
+        self.find(key)?.delegate
+    }
+
     /// Reconstructs an enrolled key for planning a change.
     pub fn enrolled_key(&self, key: PublicKeyHash) -> Option<EnrolledKey> {
         let report = self.find(key)?;
@@ -160,6 +165,9 @@ pub struct KeyReport {
     /// The chains on which the key has signed in the last hour.
     #[serde(default)]
     pub active_chains: BTreeSet<ChainId>,
+    /// The address of the key's baker, if the key is enrolled and that is known.
+    #[serde(default)]
+    pub delegate: Option<PublicKeyHash>,
     /// The policy; `None` if the key is not enrolled.
     pub enrolled: Option<KeyPolicyReport>,
 }

@@ -39,8 +39,8 @@ struct OpenNonce {
     state: NonceState,
     /// Known only for a nonce that was found unrevealed.
     baker: Option<String>,
-    /// Whether octez-node lacks the metadata that names the baker.
-    is_pruned: bool,
+    /// Whether the chain has named that baker. Our own record of the block could be of a lost round.
+    is_baker_confirmed: bool,
 }
 
 #[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -88,7 +88,7 @@ impl NonceWatch {
             NonceState::Forfeited
         };
         read_statuses(poll, open, state_if_unrevealed).await.ok();
-        find_bakers(poll, open, signed_for).await.ok();
+        find_bakers(poll, open, signed_for).await;
     }
 
     /// Judges a baker's nonces, or returns `None` if they are unknown. `previous` is the verdict in its
@@ -185,23 +185,24 @@ async fn find_bakers(
     poll: &Poll<'_>,
     open: &mut BTreeMap<Level, OpenNonce>,
     signed_for: impl Fn(Level) -> Option<PublicKeyHash>,
-) -> Result<(), OctezError> {
-    for (&level, nonce) in open {
-        if nonce.state == NonceState::Unread || nonce.baker.is_some() {
-            continue;
-        }
-        if !nonce.is_pruned {
-            match poll.node.baker_of(level).await {
-                Ok(baker) => nonce.baker = Some(baker),
-                Err(error) if error.status == Some(404) => nonce.is_pruned = true,
-                Err(error) => return Err(error),
-            }
-        }
+) {
+    let unconfirmed = open
+        .iter()
+        .filter(|(_, nonce)| nonce.state != NonceState::Unread && !nonce.is_baker_confirmed)
+        .map(|(level, _)| *level);
+    let node = poll.node;
+    let mut bakers = stream::iter(Vec::from_iter(unconfirmed))
+        .map(|level| async move { (level, node.baker_of(level).await) })
+        .buffered(CONCURRENT_REQUESTS);
 
-        // A new baker host lacks the nonce, and its octez-node, fresh from a snapshot, lacks the block.
-        if nonce.is_pruned {
-            nonce.baker = signed_for(level).map(|baker| baker.to_string());
-        }
+    while let Some((level, baker)) = bakers.next().await {
+        let nonce = open.entry(level).or_default();
+        nonce.is_baker_confirmed = baker.is_ok();
+
+        // A new baker host lacks the nonce, and its octez-node, fresh from a snapshot, lacks the block
+        // or its metadata. Octez's answer to the latter looks like any other failure.
+        nonce.baker = (baker.ok())
+            .or_else(|| nonce.baker.take())
+            .or_else(|| Some(signed_for(level)?.to_string()));
     }
-    Ok(())
 }

@@ -9,6 +9,7 @@ use status::{BakerLink, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
+use super::owners::KeyOwners;
 use crate::hello::SharedRecords;
 use crate::hello::tallies::{KeyTally, Tallies};
 
@@ -28,7 +29,7 @@ impl Observer {
             state: &state,
             records: &records,
             tallies,
-            listed: tallies.bakers_by_listed_key(),
+            owners: KeyOwners::new(tallies, &records),
             knows_all_lists: knows_all_lists(tallies),
             now_s,
         };
@@ -44,7 +45,7 @@ struct Sources<'a> {
     state: &'a StateRef<'a>,
     records: &'a SharedRecords,
     tallies: &'a Tallies,
-    listed: BTreeMap<PublicKeyHash, PublicKeyHash>,
+    owners: KeyOwners<'a>,
     knows_all_lists: bool,
     now_s: u64,
 }
@@ -74,18 +75,8 @@ impl Sources<'_> {
             None => Vec::new(),
         };
 
-        // The leader links a listed key only with its next poll, and a named one only while it is enabled.
-        let is_monitored = self
-            .tallies
-            .chain
-            .as_ref()
-            .is_some_and(|it| Some(it.id) == chain);
-        let listed = self.listed.get(&hash).filter(|_| is_monitored);
         let linked = tally.and_then(|tally| tally.baker);
-        let named = assignment.baker.filter(|_| !key.enabled);
-        let baker = (listed.copied().map(BakerLink::Confirmed))
-            .or(linked)
-            .or_else(|| named.map(BakerLink::Intended));
+        let baker = self.owners.of(hash, key);
         let has_delegate =
             matches!(baker, Some(BakerLink::Confirmed(_))) && key.policy.role != KeyRole::Companion;
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
 use crate::phrasing::{authorized_key_options, count_noun, join_with_and};
-use crate::{BLOCK_TIME_S, Code, Facts, KeyFacts, Problem, Severity};
+use crate::{BLOCK_TIME_S, BakerLink, Code, Facts, KeyFacts, Problem, Severity};
 
 /// How many levels a baker can lag before it is reported. This leaves time for a reboot.
 pub const LAG_LEVELS_MAX: u32 = 50;
@@ -55,13 +55,15 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
                     levels,
                     key: key.hash,
                 };
-                let worst = worst_lags.entry(baker).or_insert(lag);
+                let worst = worst_lags
+                    .entry((key.baker.map(BakerLink::address), baker))
+                    .or_insert(lag);
                 *worst = lag.max(*worst);
             }
         }
     }
 
-    for (baker, lag) in worst_lags {
+    for ((_delegate, baker), lag) in worst_lags {
         problems.push(lag_problem(facts, baker, lag));
     }
     problems

@@ -56,9 +56,20 @@ pub fn diagnose_registered_keys<'a>(
     enrolled: impl Fn(PublicKeyHash) -> Option<(bool, &'a Policy)>,
     rivals: &[Rival],
 ) -> Vec<Problem> {
+    // This is how a baker leaves. If it really misses levels, that is a problem of its own.
+    let bakes_elsewhere = keys.iter().any(|key| {
+        key.pending.is_none() && key.role != KeyRole::Companion && enrolled(key.hash).is_none()
+    });
+
     keys.iter()
         .filter(|key| key.pending.is_some() || !phase.is_waiting())
-        .filter_map(|key| needed_key(key, manager, phase, chain, enrolled(key.hash), rivals))
+        .filter_map(|key| {
+            let mut problem = needed_key(key, manager, phase, chain, enrolled(key.hash), rivals)?;
+            if bakes_elsewhere {
+                problem.severity = Severity::Soon;
+            }
+            Some(problem.with_delegate(manager))
+        })
         .collect()
 }
 
@@ -74,8 +85,11 @@ fn needed_key(
 
     let hash = key.hash;
     let (severity, subject) = match key.pending {
-        None => (Severity::Now, "Your baker".to_owned()),
-        Some(cycle) => (Severity::Soon, format!("From cycle {cycle} on, your baker")),
+        None => (Severity::Now, format!("Your baker {manager}")),
+        Some(cycle) => (
+            Severity::Soon,
+            format!("From cycle {cycle} on, your baker {manager}"),
+        ),
     };
     let problem = |state: &str| {
         let diagnosis = format!("{subject} needs {hash}, which {state}");
@@ -166,17 +180,18 @@ pub(super) fn deactivated(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
 
 /// This is as serious as a pending key that isn't enrolled, which is what it probably hides.
 pub(super) fn unreadable_keys(key: KeyView<'_>) -> Option<Problem> {
-    let error = key
-        .delegate()?
-        .keys_error
-        .as_ref()
-        .filter(|_| key.enabled)?;
+    let baker = key.delegate().filter(|_| key.enabled)?;
+    let error = baker.keys_error.as_ref()?;
 
-    let diagnosis = "Quorate cannot tell which keys your baker needs";
+    let diagnosis = format!(
+        "Quorate cannot tell which keys your baker {} needs",
+        baker.address()
+    );
     let problem = Problem::new(Code::NotWatched, Severity::Soon, diagnosis);
     Some(
         problem
             .with_aspect("keys")
+            .with_delegate(baker.address())
             .with_fix(format!("The last attempt failed: {error}.")),
     )
 }

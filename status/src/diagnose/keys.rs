@@ -115,7 +115,7 @@ fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>
             .copied()
             .flat_map(|key| losses::diagnose(facts, key)),
     );
-    problems.extend(keys.iter().copied().find_map(delegate::unreadable_keys));
+    problems.extend(keys.iter().copied().filter_map(delegate::unreadable_keys));
     problems.extend(delegate::unknown_protocol(facts));
     problems.extend(
         keys.iter()

@@ -25,7 +25,12 @@ pub(super) fn phase(facts: &Facts, delegate: &Delegate) -> Phase {
         return phase;
     }
 
-    let ours = Vec::from_iter(facts.enabled_keys().filter_map(|key| key.to_own_key()));
+    let may_be_its_own = |key: &KeyView<'_>| {
+        key.baker_address()
+            .is_none_or(|baker| baker == delegate.address)
+    };
+    let ours = facts.enabled_keys().filter(may_be_its_own);
+    let ours = Vec::from_iter(ours.filter_map(|key| key.to_own_key()));
     Phase::of(&ours, delegate.address, &delegate.keys)
 }
 

@@ -16,14 +16,19 @@ pub(super) fn diagnose(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     if let Some((proof, age_s)) = &key.other_signer {
         return Some(proof_problem(facts, key, proof, *age_s));
     }
-    if key.delegate()?.denunciations == 0 {
+    let baker = key.delegate()?;
+    if baker.denunciations == 0 {
         return None;
     }
 
-    let diagnosis = format!("The baker of {} was denounced for double signing", key.hash);
+    let diagnosis = format!(
+        "Your baker {} was denounced for double signing",
+        baker.address()
+    );
     Some(
         Problem::new(Code::Denounced, Severity::Stake, diagnosis)
             .with_fix("Find the other signer now, and switch it off.")
+            .with_delegate(baker.address())
             .with_key(key.hash),
     )
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::join_with_and;
-use crate::{Code, KeyView, Problem, Severity};
+use crate::{Activation, Code, KeyView, Problem, Severity};
 
 /// Returns one problem for each group of keys that become active together.
 pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
@@ -20,11 +20,16 @@ pub(super) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
 
     groups
         .iter()
-        .filter_map(|(activation, keys)| not_ready(facts, activation.cycle, keys))
+        .filter_map(|(activation, keys)| not_ready(facts, *activation, keys))
         .collect()
 }
 
-fn not_ready(facts: &IndexedFacts<'_>, cycle: u32, keys: &[KeyView<'_>]) -> Option<Problem> {
+fn not_ready(
+    facts: &IndexedFacts<'_>,
+    activation: Activation,
+    keys: &[KeyView<'_>],
+) -> Option<Problem> {
+    let Activation { delegate, cycle } = activation;
     let first = keys.first()?;
 
     // A Mainnet cycle lasts a day. If the current one is unknown, it could be the last.
@@ -38,7 +43,7 @@ fn not_ready(facts: &IndexedFacts<'_>, cycle: u32, keys: &[KeyView<'_>]) -> Opti
     };
 
     let diagnosis = format!(
-        "Your baker needs {} from cycle {cycle} on, and is not known to be ready",
+        "Your baker {delegate} needs {} from cycle {cycle} on, and is not known to be ready",
         join_with_and(keys.iter().map(|key| key.hash))
     );
     let connect = facts

@@ -3,7 +3,7 @@
 //! The chain lists a delegate's keys, but can't say which delegate a key belongs to. We can
 //! therefore compare a key only with the delegates that the cluster already knows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rules::state::KeyRole;
 use tezos::{Curve, PublicKeyHash};
@@ -21,17 +21,25 @@ pub(crate) fn is_unregistered(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> boo
 /// Reports the unregistered companions among `keys`, if a baker needs one.
 pub(super) fn diagnose(facts: &IndexedFacts<'_>, keys: &[KeyView<'_>]) -> Vec<Problem> {
     let enabled = facts.enabled_keys().map(|key| key.hash).collect();
-    let lone_key = facts.bakers.values().find_map(|baker| {
-        let consensus = key_without_companion(&baker.registration.keys, &enabled)?;
-        Some((baker.address(), consensus))
-    });
-    let Some((baker, consensus)) = lone_key else {
-        return Vec::new();
-    };
+    let lone_keys: BTreeMap<_, _> = (facts.bakers.iter())
+        .filter_map(|(address, baker)| {
+            Some((
+                *address,
+                key_without_companion(&baker.registration.keys, &enabled)?,
+            ))
+        })
+        .collect();
 
     keys.iter()
         .filter(|key| key.policy.role == KeyRole::Companion && is_unregistered(facts, **key))
-        .map(|key| unused_companion(key.hash, baker, consensus))
+        .filter_map(|key| {
+            // A companion that nobody has named could be for any baker that lacks one.
+            let (baker, consensus) = match key.baker_address() {
+                Some(baker) => lone_keys.get_key_value(&baker)?,
+                None => lone_keys.first_key_value()?,
+            };
+            Some(unused_companion(key.hash, *baker, *consensus))
+        })
         .collect()
 }
 
@@ -71,8 +79,9 @@ fn unused_companion(
         Some(cycle) => format!("will lose its DAL rewards from cycle {cycle} on"),
         None => "is losing its DAL rewards".to_owned(),
     };
-    let diagnosis =
-        format!("The companion key {companion} is not registered, so your baker {consequence}");
+    let diagnosis = format!(
+        "The companion key {companion} is not registered, so your baker {baker} {consequence}"
+    );
     let fix = format!(
         "Register it with the proof from `quorate key prove-possession {companion} --baker \
          {baker}`, or without `--baker` up to protocol 026; see {}.",
@@ -81,5 +90,8 @@ fn unused_companion(
 
     // `Severity::Now` would suspend the monitoring pings, and so hide an outage of the baker.
     let problem = Problem::new(Code::CompanionUnregistered, Severity::Soon, diagnosis);
-    problem.with_key(companion).with_fix(fix)
+    problem
+        .with_key(companion)
+        .with_delegate(baker)
+        .with_fix(fix)
 }

@@ -8,7 +8,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 
 use crate::diagnose::allowance;
 use crate::phrasing::duration;
-use crate::{BLOCK_TIME_S, KeyCycleStats, KeyView, Reason, Status};
+use crate::{BLOCK_TIME_S, KeyCycleStats, KeyGroup, KeyState, KeyView, Reason, Status};
 
 const HISTORY_LEVELS: u32 = 100;
 /// The page reloads every five seconds, so it has to stay small even with 1,000 keys.
@@ -18,8 +18,14 @@ const KEYS_MAX: usize = 24;
 pub(crate) struct KeyRow {
     pub(crate) hash: PublicKeyHash,
     pub(crate) role: String,
-    /// The delegate that the key signs for, unless that is the key itself.
+    /// What its baker uses it for, unless that goes without saying.
+    #[serde(default)]
+    pub(crate) state: Option<KeyState>,
+    /// The delegate that the key signs for, unless that is the key itself, or is named above it.
     pub(crate) delegate: Option<PublicKeyHash>,
+    /// Set on the first key of each baker, if there are several.
+    #[serde(default)]
+    pub(crate) heading: Option<String>,
     pub(crate) summary: String,
     /// Whether the cycle's rewards are safe.
     #[serde(default)]
@@ -54,13 +60,27 @@ pub(super) fn rows(status: &Status) -> Vec<KeyRow> {
         (!needs_attention(stats), rank)
     });
 
-    keys.into_iter()
-        .take(KEYS_MAX)
-        .map(|stats| KeyRow::new(status, stats, needs_attention(stats)))
-        .collect()
+    keys.truncate(KEYS_MAX);
+
+    let mut rows = Vec::new();
+    for KeyGroup { mut heading, keys } in status.group_by_baker(keys, |stats| stats.key) {
+        for stats in keys {
+            rows.push(KeyRow {
+                heading: heading.take(),
+                ..KeyRow::new(status, stats, needs_attention(stats))
+            });
+        }
+    }
+    rows
 }
 
 impl KeyRow {
+    /// Returns what follows the key's hash in its title.
+    pub(crate) fn state_suffix(&self) -> String {
+        self.state
+            .map_or_default(|state| format!(" ({})", state.name()))
+    }
+
     fn new(status: &Status, stats: &KeyCycleStats, needs_attention: bool) -> Self {
         // The details are missing if the status was decoded from JSON.
         let key = status.key(stats.key);
@@ -70,13 +90,18 @@ impl KeyRow {
             Some(KeyRole::Companion) => "Companion key",
             None => "Key",
         };
+        let is_companion = key.is_some_and(|key| key.policy.role == KeyRole::Companion);
 
         Self {
             hash: stats.key,
             role: role.to_owned(),
-            delegate: key
-                .and_then(KeyView::baker_address)
-                .filter(|address| *address != stats.key),
+            state: stats
+                .state
+                .filter(|state| *state != KeyState::Active || status.has_several_bakers()),
+            delegate: (stats.delegate).filter(|address| {
+                *address != stats.key && !is_companion && !status.has_several_bakers()
+            }),
+            heading: None,
             summary: stats.text.clone(),
             allowance: allowance::summary(stats.allowance),
             has_lost_rewards: stats

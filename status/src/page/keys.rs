@@ -37,9 +37,10 @@ pub(super) fn section(overview: &Overview) -> Markup {
 
 fn key(key: &KeyRow) -> Markup {
     html! {
+        @if let Some(heading) = &key.heading { h2.baker { (heading) } }
         article {
             div.row {
-                h2 { (key.role) " " code { (key.hash) } }
+                h2 { (key.role) " " code { (key.hash) } (key.state_suffix()) }
                 span.bad[key.needs_attention] { (with_code(&capitalize(&key.summary))) }
             }
             @if let Some(delegate) = key.delegate { small { "For baker " (delegate) } }

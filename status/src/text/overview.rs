@@ -138,8 +138,12 @@ fn keys(out: &mut Screen, overview: &Overview, is_brief: bool) {
     let mut has_history = false;
     for row in &overview.keys {
         out.blank_line();
+        if let Some(heading) = &row.heading {
+            paragraph(out, "", heading, Style::Heading);
+            out.blank_line();
+        }
         if is_brief && is_idle(row) {
-            let summary = format!("{} {}: {}", row.role, row.hash, row.summary);
+            let summary = format!("{}: {}", title(row), row.summary);
             paragraph(out, "", &summary, Style::Plain);
         } else {
             key(out, row);
@@ -162,6 +166,10 @@ fn keys(out: &mut Screen, overview: &Overview, is_brief: bool) {
     }
 }
 
+fn title(key: &KeyRow) -> String {
+    format!("{} {}{}", key.role, key.hash, key.state_suffix())
+}
+
 fn is_idle(key: &KeyRow) -> bool {
     let mut outcomes = key.history.iter().flat_map(|history| &history.outcomes);
     key.last_signed.is_empty()
@@ -170,12 +178,7 @@ fn is_idle(key: &KeyRow) -> bool {
 }
 
 fn key(out: &mut Screen, key: &KeyRow) {
-    paragraph(
-        out,
-        "",
-        &format!("{} {}", key.role, key.hash),
-        Style::Heading,
-    );
+    paragraph(out, "", &title(key), Style::Heading);
     if let Some(delegate) = key.delegate {
         paragraph(out, INDENT, &format!("For baker {delegate}"), Style::Plain);
     }

@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use serde_json::{Value, json};
-use status::{AlertState, Code, Facts, Problem, Severity, Status, Topic, severity_labels};
+use status::{
+    AlertState, BakerLink, Code, Facts, LowBakingPower, Problem, Severity, Status, Topic,
+    severity_labels,
+};
 
-use crate::cluster::{HEAD, dead, healthy, level, the_misses, without_rights};
+use crate::cluster::{HEAD, add_baker, dead, hash, healthy, level, the_misses, without_rights};
 use crate::facts;
 use crate::situations::SITUATIONS;
 
@@ -88,6 +91,7 @@ fn routine_and_accepted_conditions_never_alert_r55() {
         "baker restarts during a migration",
         "occasional misses during a migration",
         "upgrade",
+        "leader sends no records",
         "one block lost",
         "allowance after an outage",
         "new baker waits for its first rights",
@@ -97,6 +101,54 @@ fn routine_and_accepted_conditions_never_alert_r55() {
         "no octez-node",
     ] {
         assert_eq!(observe(120, |_| facts(name)).1, [0; 0], "{name}");
+    }
+}
+
+#[test]
+fn each_bakers_problem_alerts_by_itself_and_a_problem_of_the_cluster_once_r55() {
+    let power = LowBakingPower {
+        mutez: 5,
+        minimum_mutez: 6,
+    };
+    // The status lists only four problems of a kind.
+    let (status, pauses) = observe(6 * 30, |minute| {
+        let mut facts = facts("adoption");
+        for number in 1..=6 {
+            let is_low = minute >= u64::from(number) * 30 - 15;
+            add_baker(&mut facts, number).low_baking_power = is_low.then_some(power);
+        }
+        facts
+    });
+    assert_eq!(pauses, [15, 30, 60, 90, 120, 150, 180]);
+
+    let labels = severity_labels(&status);
+    let count = |name, value: Option<&str>| {
+        let has_label =
+            |(key, text): &(&str, String)| *key == name && value.is_none_or(|value| value == text);
+        labels
+            .iter()
+            .filter(|labels| labels.iter().any(has_label))
+            .count()
+    };
+    assert_eq!(count("topic", Some("missed/rights")), 6);
+    assert_eq!(count("topic", Some("new_protocol")), 1);
+    assert_eq!(count("delegate", None), 6);
+}
+
+#[test]
+fn beside_a_second_baker_every_problem_of_the_first_names_it_r55() {
+    for (name, _) in SITUATIONS {
+        let mut facts = facts(name);
+        add_baker(&mut facts, 7);
+        let first = facts.enrolled.get(&hash(0)).and_then(|key| key.baker);
+
+        for problem in Status::new(facts).problems() {
+            if problem.key == Some(hash(0)) && problem.code != Code::BlocksWithheld {
+                assert_eq!(problem.delegate, first.map(BakerLink::address), "{name}");
+            }
+            let address = problem.delegate.map_or_default(|baker| baker.to_string());
+            assert!(problem.diagnosis.contains(&address), "{name}: {problem}");
+        }
     }
 }
 

@@ -52,6 +52,7 @@ fn snapshot(name: &str) -> String {
         | "attestations refused"
         | "two dead nodes"
         | "three blocks lost"
+        | "second customer's baker is off"
         | "silent levels" => format!("{text}\n"),
         _ => {
             let (top, rest) = text.split_once("\nNODE ").unwrap_or((&text, ""));

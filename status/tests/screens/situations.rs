@@ -11,8 +11,9 @@ use status::{
 use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::cluster::{
-    HEAD, dead, degraded, hash, healthy, key, level, lose_blocks, miss_elsewhere, past_outage,
-    refuse, silent, the_baker, the_chain, the_key, the_misses, two_bakers, without_rights,
+    HEAD, add_baker, dead, degraded, hash, healthy, key, level, lose_blocks, miss_elsewhere,
+    past_outage, refuse, silent, the_baker, the_chain, the_key, the_misses, two_bakers,
+    without_rights,
 };
 
 const KIND_REFUSAL: &str =
@@ -106,8 +107,9 @@ fn migrate(facts: &mut Facts, registered: usize) {
     the_baker(facts).signer = None;
     the_chain(facts).cycle.as_mut().unwrap().length = Some(14_400);
 
+    let intended = BakerLink::Intended(hash(5000));
     for key in facts.enrolled.values_mut() {
-        key.baker.get_or_insert(BakerLink::Intended(hash(5000)));
+        key.baker = key.baker.or(Some(intended));
     }
     for node in &mut facts.nodes {
         node.can_sign = facts.enrolled.keys().map(|key| (*key, true)).collect();
@@ -507,6 +509,21 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("active key not enrolled", |facts| {
         silent(facts, 600);
         set_delegate_keys(facts, &[(1, None)])
+    }),
+    ("baker has left, and its new signer fails", |facts| {
+        set_delegate_keys(facts, &[(1, None)]);
+        the_baker(facts).signer = None;
+        miss_elsewhere(facts, &[10; 6])
+    }),
+    ("second customer's baker is off", |facts| {
+        rotate(facts, 2);
+        add_baker(facts, 7);
+        silent(facts, 360)
+    }),
+    ("leader sends no records", |facts| {
+        without_rights(facts, 9000);
+        facts.bakers.clear();
+        the_key(facts).has_records = false;
     }),
     ("silent levels", |facts| {
         let key = the_key(facts);

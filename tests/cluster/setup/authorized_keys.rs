@@ -157,6 +157,22 @@ fn a_script_never_lets_a_second_baker_inherit_authorized_keys_r54() {
 }
 
 #[test]
+fn a_script_with_two_bakers_can_be_repeated_but_never_ignores_an_authorized_key_r54() {
+    let site = site_with_second_baker();
+    let add_other = format!("{ADD_OTHER} --authorized-key {GUEST} --yes");
+    for command in [&add_other, UNATTENDED_SETUP, &add_other] {
+        site.script(1, command).unwrap();
+    }
+
+    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
+    let stranger = stranger.public_key();
+    let advice = format!("key edit $OTHER --add-authorized-key {stranger}");
+    let ignored = format!("{ADD_OTHER} --authorized-key {stranger} --yes");
+    site.fails_with(1, &ignored, &site.expand(&advice));
+    assert_only_authorized_key(&site, "$OTHER", GUEST);
+}
+
+#[test]
 fn a_terminal_asks_whether_a_second_baker_shares_the_host_r54() {
     let site = site_with_second_baker();
 

@@ -102,8 +102,12 @@ async fn only_a_final_round_0_block_counts_as_lost_r55() {
 
     bakery.bake(105, &[Kind::Block]).await;
     bakery.bake(107, &[Kind::Block]).await;
-    let metric = r#"quorate_problem_severity{code="missed",cost="soon",topic="missed/blocks"} 1"#;
-    wait_for_metric(&bakery.world, 2, metric).await;
+    let labels = r#"code="missed",cost="soon",topic="missed/blocks""#;
+    let metric = format!(
+        r#"quorate_problem_severity{{{labels},delegate="{}"}} 1"#,
+        bakery.hash
+    );
+    wait_for_metric(&bakery.world, 2, &metric).await;
 
     bakery.chain.facts().baked.push(107);
     bakery.chain.facts().level = 109;

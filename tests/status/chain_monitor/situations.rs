@@ -454,10 +454,10 @@ async fn on_chain_problems_are_reported() {
         .expect_problem(Code::BakerSilent, Severity::Now)
         .await;
 
-    // The same misses have a different cause if the delegate uses another consensus key.
+    // Once the delegate uses another consensus key, its misses are another signer's.
     chain.facts().keys = Some((unknown_key().hash(), None));
     scenario
-        .expect_problem(Code::KeyNeeded, Severity::Now)
+        .wait_for_diagnosis(Some((Code::KeyNeeded, Severity::Soon)))
         .await;
 
     chain.facts().keys = Some((unknown_key().hash(), Some(scenario.bakery.key.hash())));

@@ -21,19 +21,21 @@ pub(in crate::commands) struct EnableArgs {
 
 impl EnableArgs {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        let change = self.args.change();
-        self.args.print(&change.enable(config_file, self.head)?)?;
-        if self.args.json {
+        let change = self.args.change()?;
+        self.args
+            .options
+            .print(&change.enable(config_file, self.head)?)?;
+        if self.args.options.json {
             return Ok(());
         }
 
         with_node(config_file, async |node| {
-            check::report_readiness(&node, &[change.key]).await;
+            check::report_readiness(&node, change.keys()).await;
             Ok(())
         })
     }
 }
 
 pub(super) fn disable(config_file: &Path, args: &KeyArgs) -> Result<()> {
-    args.print(&args.change().disable(config_file)?)
+    args.options.print(&args.change()?.disable(config_file)?)
 }

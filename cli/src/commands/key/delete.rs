@@ -23,12 +23,24 @@ pub(in crate::commands) struct DeleteArgs {
 
 impl DeleteArgs {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
-        delete::run(config_file, &self.keys, Prompt::new(self.yes))?;
+        let remains = delete::run(config_file, &self.keys, Prompt::new(self.yes))?;
 
         print_done(&format!(
             "this node no longer has the full key of {}",
             join_with_and(&self.keys)
         ));
+        if !remains.holders.is_empty() {
+            output::paragraph(&format!(
+                "There is still a copy or a share on {}. Run this command there too.",
+                join_with_and(&remains.holders)
+            ));
+        }
+        if !remains.silent.is_empty() {
+            output::paragraph(&format!(
+                "There may still be a copy on {}, which did not respond.",
+                join_with_and(&remains.silent)
+            ));
+        }
         output::paragraph(
             "Deleted files can survive on SSDs and in backups, so continue to treat the key as \
              one that has been online.",

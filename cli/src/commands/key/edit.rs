@@ -28,9 +28,9 @@ impl EditArgs {
             replace: self.policy.into_edit(),
             lists: self.lists.into(),
         };
-        let change = self.args.change();
+        let change = self.args.change()?;
         let changed = change.edit(config_file, &request, self.far_ahead.intent())?;
-        self.args.print(&changed)
+        self.args.options.print(&changed)
     }
 }
 

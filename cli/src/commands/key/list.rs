@@ -1,10 +1,12 @@
 //! `quorate key list`: lists the keys that are enrolled or on this node.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use node::admin::{KeyPolicyReport, KeyReport, WatermarkReport};
 use node::keys::share::HeldShares;
 use rules::state::SignatureMode;
+use status::KeyState;
 use tezos::Round;
 
 use crate::Result;
@@ -20,7 +22,7 @@ pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
     }
 
     let status = with_node(config_file, async |node| node.status().await)?;
-    let mut rivals = status.facts.rivals;
+    let mut rivals = status.rivals.clone();
     rivals.retain(|rival| {
         reports
             .keys
@@ -34,9 +36,18 @@ pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
     if reports.keys.is_empty() {
         output::line("No keys yet. To add your baker's keys, run `quorate key add`.");
     }
-    for key in &reports.keys {
-        let has_competing_cluster = rivals.iter().any(|rival| rival.key == key.public_key_hash);
-        print_key(key, has_competing_cluster);
+    let states: BTreeMap<_, _> = status.keys.iter().map(|key| (key.key, key.state)).collect();
+    for group in status.group_by_baker(Vec::from_iter(&reports.keys), |key| key.public_key_hash) {
+        if let Some(heading) = &group.heading {
+            output::line("");
+            output::print(&Text::new(Style::Heading, heading));
+        }
+        for key in group.keys {
+            let hash = key.public_key_hash;
+            let state = (states.get(&hash).copied().flatten())
+                .filter(|state| *state != KeyState::Active || group.heading.is_some());
+            print_key(key, state, rivals.iter().any(|rival| rival.key == hash));
+        }
     }
     if reports.keys.iter().any(|key| key.shared.is_some()) {
         output::paragraph(&experimental_notice());
@@ -47,7 +58,7 @@ pub(super) fn run(config_file: &Path, json: bool) -> Result<()> {
 /// Prints one key. If a competing cluster has it too, we don't suggest activating it.
 ///
 /// Scripts rely on the hash starting its line, and on "enabled" appearing only for enabled keys.
-fn print_key(report: &KeyReport, has_competing_cluster: bool) {
+fn print_key(report: &KeyReport, use_on_chain: Option<KeyState>, has_competing_cluster: bool) {
     let hash = report.public_key_hash;
     output::print(
         &Text::new(Style::Heading, hash.to_string())
@@ -86,7 +97,10 @@ fn print_key(report: &KeyReport, has_competing_cluster: bool) {
         Style::Plain,
         format!(", {secret}, generation {}", enrolled.generation),
     ));
-    if !enrolled.enabled && !has_competing_cluster {
+    if let Some(state) = use_on_chain {
+        output::print(&Text::plain(format!("  on the chain: {}", state.name())));
+    }
+    if !enrolled.enabled && !has_competing_cluster && use_on_chain != Some(KeyState::Replaced) {
         output::print(
             &Text::plain(
                 "  To resume signing, make sure that no other signer is using the key, then run ",

@@ -1,4 +1,4 @@
-//! The options and the output of the commands that change one enrolled key.
+//! The options and the output of the commands that change enrolled keys.
 
 use std::path::Path;
 
@@ -14,10 +14,22 @@ use crate::ui::{Prompt, Style, Text, output};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::commands) struct KeyArgs {
-    /// Public key hash (tz1... to tz4...)
-    #[arg(value_parser = key_hash)]
-    key: PublicKeyHash,
-    /// Fail unless the key is still at generation N, as shown by `quorate key list`
+    /// Public key hashes (tz1... to tz4...), such as a consensus key and its companion
+    #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
+    keys: Vec<PublicKeyHash>,
+    #[command(flatten)]
+    pub(in crate::commands) options: ChangeOptions,
+}
+
+impl KeyArgs {
+    pub(in crate::commands) fn change(&self) -> Result<KeyChange> {
+        self.options.change(&self.keys)
+    }
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(in crate::commands) struct ChangeOptions {
+    /// Fail unless the key is still at generation N, as shown by `quorate key list`. This needs a single key
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// Skip the confirmation prompt
@@ -28,13 +40,9 @@ pub(in crate::commands) struct KeyArgs {
     pub(in crate::commands) json: bool,
 }
 
-impl KeyArgs {
-    pub(in crate::commands) fn change(&self) -> KeyChange {
-        KeyChange {
-            key: self.key,
-            generation: self.generation,
-            prompt: Prompt::new(self.yes),
-        }
+impl ChangeOptions {
+    fn change(&self, keys: &[PublicKeyHash]) -> Result<KeyChange> {
+        KeyChange::new(keys, self.generation, Prompt::new(self.yes))
     }
 
     pub(in crate::commands) fn print(&self, changed: &ChangeOutput) -> Result<()> {
@@ -78,8 +86,11 @@ fn print_outstanding(outstanding: &OutstandingGrants, names: &NodeNames) {
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct RaiseArgs {
+    /// Public key hash (tz1... to tz4...)
+    #[arg(value_parser = key_hash)]
+    key: PublicKeyHash,
     #[command(flatten)]
-    args: KeyArgs,
+    options: ChangeOptions,
     /// Chain ID (NetX...)
     #[arg(long)]
     chain: ChainId,
@@ -95,9 +106,16 @@ pub(in crate::commands) struct RaiseArgs {
 
 impl RaiseArgs {
     pub(in crate::commands) fn run(self, config_file: &Path) -> Result<()> {
-        let change = self.args.change();
+        let change = self.options.change(&[self.key])?;
         let intent = self.far_ahead.intent();
-        let changed = change.raise(config_file, self.chain, self.kind, self.level, intent)?;
-        self.args.print(&changed)
+        let changed = change.raise(
+            config_file,
+            self.key,
+            self.chain,
+            self.kind,
+            self.level,
+            intent,
+        )?;
+        self.options.print(&changed)
     }
 }

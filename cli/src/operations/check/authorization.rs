@@ -143,23 +143,10 @@ fn not_authorized(wallet: &Wallet, public_key: &PublicKey, keys: &[&RosterKey]) 
         return finding.with_command(steps.join("\n"), edit);
     }
 
-    if keys.len() > 1 {
-        steps.push(
-            "Expect a warning about different authorized keys until the last command has run.",
-        );
-    }
     steps.push("On a node, run");
-
-    let edits: Vec<_> = keys
-        .iter()
-        .map(|key| {
-            format!(
-                "quorate key edit {} --add-authorized-key {public_key}",
-                key.key
-            )
-        })
-        .collect();
-    finding.with_commands(steps.join("\n"), edits)
+    let hashes = Vec::from_iter(keys.iter().map(|key| key.key.to_string())).join(" ");
+    let edit = format!("quorate key edit {hashes} --add-authorized-key {public_key}");
+    finding.with_command(steps.join("\n"), edit)
 }
 
 #[cfg(test)]

@@ -169,6 +169,9 @@ pub(crate) async fn check(
         find_needed_keys(&mut clients, connection, roster).await;
     }
     let keys: Vec<_> = roster.iter().flat_map(|roster| &roster.keys).collect();
+    let is_ours = |key| clients.iter().any(|client| client.has_or_needs_key(key));
+    remote_cluster::excuse_other_bakers(report, &keys, is_ours);
+
     let wallets = WalletCheck {
         machine,
         inventory,

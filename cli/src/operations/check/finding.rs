@@ -110,6 +110,8 @@ pub(crate) struct Finding {
     pub(crate) problem: Problem,
     /// Whether the check passes despite the problem's severity.
     pub(super) is_advisory: bool,
+    /// Whether it concerns a baker that this host doesn't run.
+    pub(super) is_foreign: bool,
 }
 
 impl Finding {
@@ -159,7 +161,7 @@ impl Finding {
     }
 
     pub(super) fn fails_check(&self) -> bool {
-        self.problem.severity != Severity::Nothing && !self.is_advisory
+        self.problem.severity != Severity::Nothing && !self.is_advisory && !self.is_foreign
     }
 
     /// Has the fields of a problem in `status --json`, and `fails`.
@@ -177,6 +179,7 @@ impl Finding {
             "next": problem.fix,
             "commands": problem.commands,
             "key": problem.key,
+            "delegate": problem.delegate,
         })
     }
 }
@@ -185,6 +188,7 @@ impl From<Problem> for Finding {
     fn from(problem: Problem) -> Self {
         Self {
             local_code: None,
+            is_foreign: false,
             // An operator may well prefer to keep operations away from an online key.
             is_advisory: problem.code == Code::CannotVote || problem.is_advisory,
             problem,

@@ -3,7 +3,12 @@
 //! More serious severities compare as smaller.
 //! `report.is_connecting` is set when these checks run at the end of `quorate connect`.
 
+use std::collections::BTreeSet;
+
+use node::facts::RosterKey;
+use rules::state::KeyRole;
 use status::{Code, Outlook, Problem, Severity};
+use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
 use super::report::Report;
@@ -49,6 +54,31 @@ pub(super) async fn check(report: &mut Report, record: &ConnectionRecord, strict
     report.note(format!("Status page: {}", health.source.page_url()));
 }
 
+/// Lets the check pass despite the problems of bakers that this host doesn't run. `is_ours` says whether
+/// one of its wallets has or needs a key. If we can't tell whose a problem is, it still fails.
+pub(super) fn excuse_other_bakers(
+    report: &mut Report,
+    cluster_keys: &[&RosterKey],
+    is_ours: impl Fn(PublicKeyHash) -> bool,
+) {
+    let own_bakers: Option<BTreeSet<_>> = cluster_keys
+        .iter()
+        .filter(|key| key.role != KeyRole::Companion && !key.never_attests && is_ours(key.key))
+        .map(|key| Some(key.delegate.as_ref()?.address))
+        .collect();
+    let Some(own_bakers) = own_bakers.filter(|bakers| !bakers.is_empty()) else {
+        return;
+    };
+
+    // The roster has no disabled keys, so a problem's own key can show that a further baker is ours.
+    report.excuse(|problem| {
+        problem
+            .delegate
+            .is_some_and(|baker| !own_bakers.contains(&baker))
+            && !problem.key.is_some_and(&is_ours)
+    });
+}
+
 fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
     // Until the baker is connected, the cluster naturally complains about its silence.
     let prevents_signing =
@@ -83,6 +113,8 @@ fn add_problem(report: &mut Report, problem: Problem, strictness: Strictness) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -99,6 +131,41 @@ mod tests {
                 report.outcome().unwrap();
                 assert_eq!(report.to_json()["findings"][0]["code"], code.name());
             }
+        }
+    }
+
+    #[test]
+    fn only_a_problem_that_is_known_to_be_another_bakers_passes_the_check() {
+        let hash = |curve| PublicKeyHash::from_bytes(&[curve; PublicKeyHash::LEN]).unwrap();
+        let (our_key, our_baker, other_baker) = (hash(1), hash(2), hash(3));
+
+        for (known_baker, about, problem_key, passes) in [
+            (Some(our_baker), Some(other_baker), None, true),
+            (Some(our_baker), Some(our_baker), None, false),
+            (Some(our_baker), None, None, false),
+            (Some(our_baker), Some(other_baker), Some(our_key), false),
+            (None, Some(other_baker), None, false),
+        ] {
+            let delegate = known_baker
+                .map(|address| json!({ "address": address, "keys": [], "is_deactivated": false }));
+            let key = json!({
+                "key": our_key, "role": "consensus", "delegate": delegate, "authorized_keys": [],
+                "bakers": {}, "shared": false, "signs_text": false, "never_attests": false, "attested": [],
+            });
+            let key: RosterKey = serde_json::from_value(key).unwrap();
+            let mut problem = Problem::new(Code::BakerSilent, Severity::Now, "A problem");
+            (problem.delegate, problem.key) = (about, problem_key);
+
+            let mut report = Report::default();
+            add_problem(&mut report, problem, Strictness::Strict);
+            excuse_other_bakers(&mut report, &[&key], |key| key == our_key);
+            assert_eq!(
+                report.outcome().is_ok(),
+                passes,
+                "{known_baker:?}, {about:?}"
+            );
+            let outlook = &report.to_json()["headline"]["outlook"];
+            assert_eq!(outlook == "bad", !passes);
         }
     }
 

@@ -4,7 +4,7 @@ use node::exit::ExitError;
 use node::input::without_secrets;
 use serde_json::{Value, json};
 use status::phrasing::join_with_and;
-use status::{Code, Headline, Outlook, Severity};
+use status::{Code, Headline, Outlook, Problem, Severity};
 use tezos::PublicKeyHash;
 
 use super::finding::{Finding, LocalCode};
@@ -117,6 +117,22 @@ impl Report {
         }
     }
 
+    /// Lets the check pass despite the cluster's problems with other bakers.
+    pub(super) fn excuse(&mut self, is_foreign: impl Fn(&Problem) -> bool) {
+        for finding in &mut self.findings {
+            finding.is_foreign = is_foreign(&finding.problem);
+        }
+
+        // The cluster's headline follows its worst problem, and would call that baker ours.
+        if let Some(worst) = self.findings.first()
+            && worst.is_foreign
+            && worst.problem.is_warning_or_worse()
+        {
+            let title = "another baker in this cluster has a problem";
+            self.headline = Some(Headline::new(Outlook::Warning, title, ""));
+        }
+    }
+
     /// Adds a sentence that is neither good nor bad news.
     pub(crate) fn note(&mut self, text: impl AsRef<str>) {
         self.notes.push(without_secrets(text.as_ref()));
@@ -142,7 +158,7 @@ impl Report {
                 "run `quorate status` on a node to see whether it is signing",
             )
         });
-        if let Some(worst) = self.findings.first() {
+        if let Some(worst) = self.findings.iter().find(|finding| !finding.is_foreign) {
             headline.include(&worst.problem);
         }
         headline

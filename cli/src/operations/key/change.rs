@@ -1,4 +1,4 @@
-//! Edits, disables and enables an enrolled key, and raises its watermarks.
+//! Edits, disables and enables enrolled keys, and raises their watermarks.
 //!
 //! Every command names the key's generation, which increases with each change. If someone else
 //! changes the key while our confirmation prompt is open, the cluster therefore refuses our
@@ -7,39 +7,71 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use node::admin::{KeyPolicyReport, KeyReports};
+use futures_util::{StreamExt as _, stream};
+use node::admin::{KeyPolicyReport, KeyReports, explain_refusal};
 use node::cluster::OutstandingGrants;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
-use rules::change::{self, Intent, Resume, Stop, plan};
-use rules::command::{OperatorCommand, Refusal};
-use rules::state::{EnrolledKey, Policy};
+use rules::change::{self, Intent, Resume, Stop};
+use rules::command::{Edit, OperatorCommand, Refusal};
+use rules::state::Policy;
 use serde::Serialize;
-use status::phrasing::redundant_bakers_advice;
+use status::phrasing::{join_with_and, redundant_bakers_advice};
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::node_names::NodeNames;
-use super::observation_period::{Notice, ObservationPeriod};
+use super::observation_period::Notice;
+use super::owners::with_bakers;
 use super::policy_edit::{PolicyEdit, ResolvedEdit};
+use super::resumption::{Resumption, enable_command};
 use super::{dropped_items, pending};
 use crate::Result;
-use crate::activation::{EntryPoint, Preflight};
+use crate::activation::{Clearance, EntryPoint, Preflight};
 use crate::keys_file::plan::to_state;
 use crate::keys_file::{describe, warnings};
 use crate::local::{AdminClient, with_node};
+use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Progress, Prompt, output};
 
+const CONCURRENT_STOPS_MAX: usize = 16;
+
+/// A change to one key, or to several with one review and one confirmation.
 pub(crate) struct KeyChange {
-    pub(crate) key: PublicKeyHash,
-    /// The generation that the key must have. Defaults to the one that this node reports.
-    pub(crate) generation: Option<u64>,
-    pub(crate) prompt: Prompt,
+    keys: Vec<PublicKeyHash>,
+    /// The generation that the only key must have. Defaults to the one that this node reports.
+    generation: Option<u64>,
+    prompt: Prompt,
 }
 
 impl KeyChange {
+    pub(crate) fn new(
+        keys: &[PublicKeyHash],
+        generation: Option<u64>,
+        prompt: Prompt,
+    ) -> Result<Self> {
+        let mut seen = BTreeSet::new();
+        let keys = Vec::from_iter(keys.iter().copied().filter(|key| seen.insert(*key)));
+        if generation.is_some() && keys.len() > 1 {
+            return Err(ExitError::new(
+                Exit::Config,
+                "`--generation` needs a single key, because each key has its own",
+            ));
+        }
+        Ok(Self {
+            keys,
+            generation,
+            prompt,
+        })
+    }
+
+    pub(crate) fn keys(&self) -> &[PublicKeyHash] {
+        &self.keys
+    }
+
+    /// Commits nothing unless the edit suits every key.
     pub(crate) fn edit(
         &self,
         file: &Path,
@@ -53,76 +85,80 @@ impl KeyChange {
             ));
         }
 
-        let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let enrolled = self.enrolled(&reports)?;
-            let ResolvedEdit { edit, generation } = request
-                .resolve(enrolled, self.generation)
-                .map_err(nothing_changed)?;
-
-            // Even an edit without effect is committed, which proves that our copy of the policy is
-            // current.
-            let policy = &enrolled.policy;
-            let changes = describe::edit(policy, &edit);
-            if changes.is_empty() {
-                output::paragraph("The key already has these settings.");
+            let mut edits = Vec::new();
+            for &key in &self.keys {
+                let enrolled = enrolled(&reports, key)?;
+                let resolved = request.resolve(enrolled, self.generation);
+                let resolved =
+                    resolved.map_err(|reason| self.naming(key, nothing_changed(reason)))?;
+                edits.push((key, &enrolled.policy, resolved));
             }
-            for line in changes {
-                output::paragraph(&line);
-            }
-            dropped_items::warn(policy, &request.replace);
-            warn_about_added_clients(policy, &request.lists.authorized_keys.add);
-
-            let authorized_keys = edit
-                .clone()
-                .applied_to(policy.clone())
-                .authorized_key_hashes();
-            let command = OperatorCommand::Edit {
-                key,
-                generation,
-                edit: Box::new(edit),
-            };
-            let mut warnings = warnings::caused_by(&reports, [&command]);
 
             let roster = fetch_roster(&node).await;
-            if let Some(baking) = self.find_if_baking(roster.as_ref()) {
-                warnings.extend(lockout_warning(baking, &authorized_keys));
+            let mut commands = Vec::new();
+            let mut lockouts = Vec::new();
+            let mut may_add_baker = false;
+            for (key, policy, ResolvedEdit { edit, generation }) in edits {
+                if self.keys.len() > 1 {
+                    output::paragraph(&format!("For {key}:"));
+                }
+                describe_edit(policy, &edit, request);
+
+                let authorized_keys = edit
+                    .clone()
+                    .applied_to(policy.clone())
+                    .authorized_key_hashes();
+                if let Some(baking) = find_if_baking(roster.as_ref(), key) {
+                    lockouts.extend(lockout_warning(baking, &authorized_keys));
+                }
+                // An additional authorized key, beyond the first, may be meant for a redundant baker.
+                may_add_baker |= authorized_keys.len()
+                    > policy.authorized_key_hashes().len().max(1)
+                    && !reports.has_share(key);
+
+                // Even an edit without effect is committed, which proves that our copy of the policy
+                // is current.
+                commands.push(OperatorCommand::Edit {
+                    key,
+                    generation,
+                    edit: Box::new(edit),
+                });
             }
-            // An additional authorized key, beyond the first, may be meant for a redundant baker.
-            if authorized_keys.len() > policy.authorized_key_hashes().len().max(1)
-                && !reports.has_share(key)
-            {
+            if may_add_baker {
                 output::paragraph(&format!(
                     "If the new authorized key is for a second baker:\n{}",
                     redundant_bakers_advice()
                 ));
             }
 
-            let question = format!("Apply these changes to {key}?");
-            let commands = vec![command];
+            let warnings = [warnings::caused_by(&reports, &commands), lockouts].concat();
+            let question = format!("Apply these changes to {}?", join_with_and(&self.keys));
             let clearance = self
                 .preflight(&Config::load(file)?, intent)?
                 .clear_commands(&reports, &commands, async || {
                     self.prompt.confirm_despite(&warnings, &question)
                 })
                 .await?;
-            ChangeOutput::of_last(clearance.commit(&node, commands).await?)
+            self.commit(&node, &clearance, commands).await
         })
     }
 
     pub(crate) fn raise(
         &self,
         file: &Path,
+        key: PublicKeyHash,
         chain: ChainId,
         kind: Option<Kind>,
         level: Level,
         intent: Intent,
     ) -> Result<ChangeOutput> {
-        let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let generation = self.expected_generation(self.enrolled(&reports)?);
+            let generation = self
+                .generation
+                .unwrap_or(enrolled(&reports, key)?.generation);
 
             let mut commands = vec![OperatorCommand::RaiseWatermark {
                 key,
@@ -135,7 +171,7 @@ impl KeyChange {
             // An edit without effect still gives it an entry to wait for.
             let rehearsal = change::rehearse(&to_state(&reports), &commands);
             if matches!(rehearsal, Err(Refusal::AlreadyHigher { .. }))
-                && self.stop(&node, &reports).await? == Some(Stop::OtherSigner)
+                && stop(&node, &reports, key).await? == Some(Stop::OtherSigner)
             {
                 output::paragraph(&format!("Level {level} is already closed."));
                 commands = vec![OperatorCommand::Edit {
@@ -154,51 +190,101 @@ impl KeyChange {
                 .clear_commands(&reports, &commands, async || self.prompt.confirm(&question))
                 .await?;
 
-            let change = ChangeOutput::of_last(clearance.commit(&node, commands).await?)?;
+            let change = self.commit(&node, &clearance, commands).await?;
             drain(&node, change).await
         })
     }
 
+    /// Stops as many of the keys as it can, and fails unless that is all of them.
     pub(crate) fn disable(&self, file: &Path) -> Result<ChangeOutput> {
-        let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let generation = self.expected_generation(self.enrolled(&reports)?);
-            let command = OperatorCommand::Disable { key, generation };
-
-            let mut warnings = warnings::caused_by(&reports, [&command]);
-            let roster = fetch_roster(&node).await;
-            if !self.prompt.assumes_yes() && self.find_if_baking(roster.as_ref()).is_some() {
-                warnings.push(format!("{key} has attested in the last minute"));
+            let mut failures = Vec::new();
+            let mut commands = Vec::new();
+            for &key in &self.keys {
+                match enrolled(&reports, key) {
+                    Ok(enrolled) => {
+                        let generation = self.generation.unwrap_or(enrolled.generation);
+                        commands.push(OperatorCommand::Disable { key, generation });
+                    }
+                    Err(error) => failures.push(error),
+                }
+            }
+            let keys = Vec::from_iter(commands.iter().filter_map(OperatorCommand::key));
+            if keys.is_empty() {
+                return Err(combine(failures));
             }
 
+            let mut warnings = warnings::caused_by(&reports, &commands);
+            let roster = fetch_roster(&node).await;
+            if !self.prompt.assumes_yes() {
+                warnings.extend(failures.iter().map(|error| error.message.clone()));
+                let baking = keys
+                    .iter()
+                    .filter(|key| find_if_baking(roster.as_ref(), **key).is_some());
+                warnings.extend(baking.map(|key| format!("{key} has attested in the last minute")));
+            }
+
+            let question = format!(
+                "Stop signing with {} on all nodes?",
+                with_bakers(&keys, &reports)
+            );
             let disable = async || {
-                let question = format!("Stop signing with {key} on all nodes?");
                 self.prompt.confirm_despite(&warnings, &question)?;
-                node.propose(command).await
+                // One key's trouble must not keep the others signing.
+                let proposals = stream::iter(commands).map(|command| node.propose(command));
+                Ok::<Vec<_>, ExitError>(proposals.buffered(CONCURRENT_STOPS_MAX).collect().await)
             };
-            let committed =
-                pending::with_warning(file, &node, &[key], self.prompt, disable).await?;
-            drain(&node, ChangeOutput::new(committed)).await
+            let results = pending::with_warning(file, &node, &keys, self.prompt, disable).await?;
+
+            let mut disabled = Vec::new();
+            let mut committed = Vec::new();
+            for (&key, result) in keys.iter().zip(results) {
+                match result {
+                    Ok(entry) => {
+                        disabled.push(key);
+                        committed.push(entry);
+                    }
+                    Err(error) => failures.push(self.naming(key, error)),
+                }
+            }
+            if failures.is_empty() {
+                return drain(&node, ChangeOutput::of_last(committed)?).await;
+            }
+            if !disabled.is_empty() {
+                failures.push(ExitError::failed(format!(
+                    "Quorate has only disabled {}. Start no other signer before this command succeeds.",
+                    join_with_and(disabled)
+                )));
+            }
+            Err(combine(failures))
         })
     }
 
+    /// Commits nothing unless every key can be enabled.
     pub(crate) fn enable(&self, file: &Path, head: Option<OctezNode>) -> Result<ChangeOutput> {
-        let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let current = reports
-                .enrolled_key(key)
-                .ok_or_else(|| self.not_enrolled())?;
-            let generation = self.generation.unwrap_or(current.generation);
-            let enable = OperatorCommand::Enable { key, generation };
+            let mut current = Vec::new();
+            for &key in &self.keys {
+                let mut enrolled = reports.enrolled_key(key).ok_or_else(|| not_enrolled(key))?;
+                enrolled.generation = self.generation.unwrap_or(enrolled.generation);
+                current.push(enrolled);
+            }
 
-            let warnings = warnings::caused_by(&reports, [&enable]);
-            let question = format!(
-                "Resume signing with {key}? Any other signer with this key must stay off, even \
-                 after a reboot, or you can be slashed."
-            );
             let config = Config::load(file)?;
+            let plan = async || Resumption::plan(&config, &node, head.as_ref(), &current).await;
+            // Refuse before the operator has been asked anything.
+            plan().await?;
+
+            let enables = Vec::from_iter(current.iter().map(enable_command));
+            let warnings = warnings::caused_by(&reports, &enables);
+            let question = format!(
+                "Resume signing with {}? Any other signer with {} must stay off, even after a reboot, \
+                 or you can be slashed.",
+                with_bakers(&self.keys, &reports),
+                singular_or_plural(self.keys.len(), "this key", "these keys"),
+            );
             let intent = Intent {
                 resume: Resume::OnPurpose,
                 ..Intent::default()
@@ -207,71 +293,102 @@ impl KeyChange {
                 .preflight(&config, intent)?
                 .with_octez_nodes(head.as_slice());
             let mut clearance = preflight
-                .clear_with_prompt(&[key], async || {
+                .clear_with_prompt(&self.keys, async || {
                     self.prompt.confirm_despite(&warnings, &question)
                 })
                 .await?;
 
-            // Committing a command without effect proves that the key really is enabled.
-            if current.enabled {
-                return ChangeOutput::of_last(clearance.commit(&node, vec![enable]).await?);
-            }
-
-            // Read the chain head only now, because the prompt may have been open for a long time.
-            let period = ObservationPeriod::fetch(&config, &node, head.as_ref(), &[key]).await?;
-            let mut policy = current.policy.clone();
-            let enabled = true;
-            let notices = period.adjust(key, Some(&current), &mut policy.chains, enabled)?;
-            period.require_head(&current)?;
-
-            let expected = EnrolledKey {
-                generation,
-                ..current
-            };
-            let commands = plan::commands(&expected, &policy, enabled);
-            preflight.review(&mut clearance, &commands).await?;
-            let committed = clearance.commit(&node, commands).await?;
-            notices.iter().for_each(Notice::print);
-            ChangeOutput::of_last(committed)
+            // The prompt may have been open for a long time, so read the chain head again.
+            let resumption = plan().await?;
+            preflight
+                .review(&mut clearance, &resumption.commands)
+                .await?;
+            let change = self.commit(&node, &clearance, resumption.commands).await?;
+            resumption.notices.iter().for_each(Notice::print);
+            Ok(change)
         })
     }
 
-    /// Returns why the key is disabled, if it is.
-    async fn stop(&self, node: &AdminClient, reports: &KeyReports) -> Result<Option<Stop>> {
-        let mut records = node.stop_records(&[self.key]).await?;
-        let record = records.remove(&self.key).unwrap_or_default();
-        Ok(reports
-            .enrolled_key(self.key)
-            .and_then(|key| record.stop(&key)))
+    /// Commits the commands once all of them have passed their review.
+    async fn commit(
+        &self,
+        node: &AdminClient,
+        clearance: &Clearance,
+        commands: Vec<OperatorCommand>,
+    ) -> Result<ChangeOutput> {
+        // The review reports a refusal too, but can't say which key it is about.
+        if self.keys.len() > 1 {
+            let state = to_state(&node.keys().await?);
+            for &key in &self.keys {
+                let own = commands.iter().filter(|command| command.key() == Some(key));
+                if let Err(refusal) = change::rehearse(&state, &Vec::from_iter(own.cloned())) {
+                    return Err(self.naming(key, nothing_changed(explain_refusal(&refusal))));
+                }
+            }
+        }
+
+        let keys = Vec::from_iter(commands.iter().filter_map(OperatorCommand::key));
+        let mut committed = Vec::new();
+        for (key, command) in keys
+            .into_iter()
+            .zip(clearance.approve(node, commands).await?)
+        {
+            committed.push(command.commit(node).await.map_err(|mut error| {
+                if self.keys.first() != Some(&key) {
+                    error
+                        .message
+                        .push_str("\nThe keys before it have been changed.");
+                }
+                self.naming(key, error)
+            })?);
+        }
+        ChangeOutput::of_last(committed)
+    }
+
+    /// Says which key an error is about, if there are several.
+    fn naming(&self, key: PublicKeyHash, mut error: ExitError) -> ExitError {
+        if self.keys.len() > 1 {
+            error.message = format!("{key}: {}", error.message);
+        }
+        error
     }
 
     fn preflight(&self, config: &Config, intent: Intent) -> Result<Preflight> {
         Ok(Preflight::new(config, EntryPoint::KeyCommand, self.prompt)?.with_intent(intent))
     }
+}
 
-    fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport> {
-        reports
-            .enrolled(self.key)
-            .ok_or_else(|| self.not_enrolled())
-    }
+/// Returns why a key is disabled, if it is.
+async fn stop(
+    node: &AdminClient,
+    reports: &KeyReports,
+    key: PublicKeyHash,
+) -> Result<Option<Stop>> {
+    let mut records = node.stop_records(&[key]).await?;
+    let record = records.remove(&key).unwrap_or_default();
+    Ok(reports.enrolled_key(key).and_then(|key| record.stop(&key)))
+}
 
-    fn not_enrolled(&self) -> ExitError {
-        ExitError::failed(format!(
-            "{} is not enrolled; see `quorate key list`",
-            self.key
-        ))
-    }
+fn enrolled(reports: &KeyReports, key: PublicKeyHash) -> Result<&KeyPolicyReport> {
+    reports.enrolled(key).ok_or_else(|| not_enrolled(key))
+}
 
-    fn expected_generation(&self, enrolled: &KeyPolicyReport) -> u64 {
-        self.generation.unwrap_or(enrolled.generation)
-    }
+fn not_enrolled(key: PublicKeyHash) -> ExitError {
+    ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"))
+}
 
-    fn find_if_baking<'a>(&self, roster: Option<&'a Roster>) -> Option<&'a RosterKey> {
-        roster?
-            .keys
-            .iter()
-            .find(|entry| entry.key == self.key && entry.is_baking())
-    }
+/// Joins the messages, and keeps the exit code of the first error.
+fn combine(errors: Vec<ExitError>) -> ExitError {
+    let combined = errors.into_iter().reduce(|mut first, next| {
+        first.message = format!("{}\n{}", first.message, next.message);
+        first
+    });
+    combined.unwrap_or_else(|| ExitError::failed("internal error: the change has no key"))
+}
+
+fn find_if_baking(roster: Option<&Roster>, key: PublicKeyHash) -> Option<&RosterKey> {
+    let mut keys = roster?.keys.iter();
+    keys.find(|entry| entry.key == key && entry.is_baking())
 }
 
 /// The result of a change, as `--json` prints it.
@@ -285,18 +402,17 @@ pub(crate) struct ChangeOutput {
 }
 
 impl ChangeOutput {
-    fn new(committed: Committed) -> Self {
-        Self {
-            committed,
+    /// Reports the entry that completed a change.
+    fn of_last(committed: Vec<Committed>) -> Result<Self> {
+        let last = committed
+            .into_iter()
+            .max_by_key(|committed| committed.entry.index);
+        Ok(Self {
+            committed: last
+                .ok_or_else(|| ExitError::failed("internal error: the change has no command"))?,
             outstanding: None,
             names: NodeNames::default(),
-        }
-    }
-
-    /// Reports the entry that completed a change.
-    fn of_last(mut committed: Vec<Committed>) -> Result<Self> {
-        let last = committed.pop().map(Self::new);
-        last.ok_or_else(|| ExitError::failed("internal error: the change has no command"))
+        })
     }
 }
 
@@ -319,6 +435,18 @@ async fn drain(node: &AdminClient, mut change: ChangeOutput) -> Result<ChangeOut
 /// Ignores errors, because the [roster](Roster) only feeds warnings.
 async fn fetch_roster(node: &AdminClient) -> Option<Roster> {
     node.roster().await.ok()
+}
+
+fn describe_edit(policy: &Policy, edit: &Edit, request: &PolicyEdit) {
+    let changes = describe::edit(policy, edit);
+    if changes.is_empty() {
+        output::paragraph("The key already has these settings.");
+    }
+    for line in changes {
+        output::paragraph(&line);
+    }
+    dropped_items::warn(policy, &request.replace);
+    warn_about_added_clients(policy, &request.lists.authorized_keys.add);
 }
 
 fn warn_about_added_clients(current: &Policy, added: &[PublicKey]) {

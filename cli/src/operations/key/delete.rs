@@ -6,25 +6,35 @@ use std::path::Path;
 use node::admin::KeyReports;
 use node::config::Config;
 use node::exit::ExitError;
+use node::keys::KeyStatus;
 use raft_store::disk;
 use rules::NodeId;
 use status::phrasing::join_with_and;
 use tezos::PublicKeyHash;
 
 use super::keystore::{self, full_key_files};
+use super::owners::with_bakers;
 use super::shares::{ShareDistribution, responding_nodes};
 use crate::Result;
 use crate::local::{AdminClient, with_node};
 use crate::ui::{Progress, Prompt};
 
-pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result<()> {
+/// What is left of the deleted keys.
+pub(crate) struct Remains {
+    /// The names of the other nodes that hold one of the keys, or a share of it.
+    pub(crate) holders: Vec<String>,
+    /// The names of the nodes that didn't say.
+    pub(crate) silent: Vec<String>,
+}
+
+pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result<Remains> {
     let config = keystore::become_node_user(file)?;
-    with_node(file, async |node| {
+    let reports = with_node(file, async |node| {
         let _progress = Progress::start("Checking whether the keys are still needed");
         for key in keys {
             check_deletable(&config, &node, *key).await?;
         }
-        Ok(())
+        node.keys().await
     })?;
 
     let paths: Vec<_> = keys
@@ -37,7 +47,7 @@ pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result
              split it again.\n\
              Do you have a backup outside the cluster, and have you checked that you can decrypt \
              it?",
-            join_with_and(keys)
+            with_bakers(keys, &reports)
         ))?;
     }
 
@@ -47,7 +57,37 @@ pub(crate) fn run(file: &Path, keys: &[PublicKeyHash], prompt: Prompt) -> Result
             disk::sync_dir(dir)?;
         }
     }
-    with_node(file, async |node| unload(&node, keys).await)
+    with_node(file, async |node| {
+        unload(&node, keys).await?;
+        find_remains(&node, keys).await
+    })
+}
+
+/// A key that is still enabled has been replaced by its shares, which the other nodes must keep.
+async fn find_remains(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<Remains> {
+    let _progress = Progress::start("Checking the other nodes");
+    let enabled = node.keys().await?.enabled();
+    let retired = Vec::from_iter(keys.iter().copied().filter(|key| !enabled.contains(key)));
+    let status = node.status().await?;
+
+    let mut remains = Remains {
+        holders: Vec::new(),
+        silent: Vec::new(),
+    };
+    if retired.is_empty() || status.me.is_none() {
+        return Ok(remains);
+    }
+    for report in node.key_status(&retired).await? {
+        if Some(report.node) == status.me {
+            continue;
+        }
+        if report.error.is_some() {
+            remains.silent.push(status.node_name(report.node));
+        } else if report.keys.iter().any(KeyStatus::is_held) {
+            remains.holders.push(status.node_name(report.node));
+        }
+    }
+    Ok(remains)
 }
 
 async fn check_deletable(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<()> {

@@ -59,8 +59,7 @@ pub(crate) async fn warn(config: &Config, status: Option<&Status>, keys: &[Publi
     }
 }
 
-/// Prefers octez-node's answer, because the node takes minutes to notice a registration and stops
-/// following a disabled key.
+/// Prefers octez-node's answer, because the node takes minutes to notice a registration.
 async fn activation_cycles(
     config: &Config,
     status: Option<&Status>,

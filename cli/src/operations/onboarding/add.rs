@@ -4,6 +4,7 @@ use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use tezos::{PublicKey, PublicKeyHash};
 
+use super::authorized_keys::check_not_ignored;
 use super::baker::Baker;
 use super::chain;
 use super::enrollment::PendingEnrollment;
@@ -30,6 +31,8 @@ impl Add {
         require_cluster(machine).await?;
         let octez_node = chain::choose_octez_node(machine, self.octez_node.as_deref()).await?;
         let baker = Baker::choose(&octez_node, self.baker, machine.config()?.baker).await?;
+        let reports = machine.admin_client()?.keys().await?;
+        check_not_ignored(&self.authorized_keys, &baker.hashes(), &reports)?;
 
         let Some(mut enrollment) = self.prepare(machine, octez_node, baker).await? else {
             output::paragraph(

@@ -24,6 +24,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use super::baker::Baker;
 use crate::Result;
 use crate::baker_host::client::WalletClient;
+use crate::keys_file::shared_clients::unaccepted;
 use crate::local::machine::Machine;
 use crate::operations::connect;
 use crate::operations::key::defaults::authorized_keys::{
@@ -108,37 +109,41 @@ async fn must_choose(machine: &Machine, reports: &KeyReports, prompt: Prompt) ->
     are_needed(&machine.admin_client()?).await
 }
 
-/// `setup` and `key rotate` never edit a policy, so they refuse an `--authorized-key` that one of
-/// the enrolled `baking_keys` doesn't accept.
+/// The guided commands never edit a policy, so they refuse an `--authorized-key` that one of the enabled
+/// `baking_keys`, which are all of one baker, doesn't accept.
 pub(crate) fn check_not_ignored(
     given: &[Option<PublicKey>],
     baking_keys: &[PublicKeyHash],
     reports: &KeyReports,
 ) -> Result<()> {
-    let enrolled: Vec<_> = baking_keys
+    let enabled: Vec<_> = baking_keys
         .iter()
-        .filter_map(|key| Some((*key, &reports.enrolled(*key)?.policy)))
+        .filter_map(|key| {
+            Some((
+                *key,
+                &reports.enrolled(*key).filter(|key| key.enabled)?.policy,
+            ))
+        })
         .collect();
-    let is_missing = |key: &&PublicKey| {
-        enrolled
-            .iter()
-            .any(|(_, policy)| !policy.authorized_keys.contains(key))
-    };
-    let Some(key) = given.iter().flatten().find(is_missing) else {
+    let missing = unaccepted(&Vec::from_iter(given.iter().flatten()), &enabled);
+    let Some(&(_, client)) = missing.first() else {
         return Ok(());
     };
 
-    if enrolled.iter().any(|(hash, _)| reports.has_share(*hash)) {
+    if enabled.iter().any(|(hash, _)| reports.has_share(*hash)) {
         return Err(ExitError::failed(format!(
             "your keys are already enrolled, and a threshold key must have only one baker. To \
-             replace that baker, stop it and run `quorate key trust KEY --authorized-key {key}` on \
-             every node. Then run `quorate key edit KEY --authorized-key {key}` for each of its \
+             replace that baker, stop it and run `quorate key trust KEY --authorized-key {client}` on \
+             every node. Then run `quorate key edit KEY --authorized-key {client}` for each of its \
              keys."
         )));
     }
+
+    let keys = missing.iter().filter(|(_, lacking)| *lacking == client);
+    let keys = Vec::from_iter(keys.map(|(key, _)| key.to_string())).join(" ");
     Err(ExitError::failed(format!(
-        "your keys are already enrolled. To add this authorized key, run `quorate key edit KEY \
-         --add-authorized-key {key}` for each. If you have revoked it, update this command instead."
+        "your keys are already enrolled. To add this authorized key, run `quorate key edit {keys} \
+         --add-authorized-key {client}`. If you have revoked it, update this command instead."
     )))
 }
 

@@ -32,7 +32,15 @@ pub(super) async fn enroll_or_defer<'a>(
         Some(backups::read(&files)?)
     };
 
-    let hashes: Vec<_> = reports.keys.iter().map(|key| key.public_key_hash).collect();
+    let baker = setup.add.baker.or(machine.config()?.baker);
+    let hashes: Vec<_> = (reports.keys.iter())
+        .filter(|key| {
+            key.delegate
+                .zip(baker)
+                .is_none_or(|(owner, baker)| owner == baker)
+        })
+        .map(|key| key.public_key_hash)
+        .collect();
     authorized_keys::check_not_ignored(&setup.add.authorized_keys, &hashes, &reports)?;
 
     // Companion keys are enrolled first, so only another role shows that enrollment has finished.

@@ -121,6 +121,18 @@ async fn after_a_snapshot_import_only_our_own_record_names_the_baker_r55() {
 }
 
 #[tokio::test]
+async fn a_block_without_metadata_is_ours_until_the_chain_names_another_baker_r55() {
+    let mut fixture = Fixture::new(&[FOREIGN, OURS]);
+    fixture.chain.facts().oldest_metadata = CYCLE;
+    fixture.signed = Some(OURS);
+    assert_eq!(fixture.poll(379).await, overdue_for(120));
+
+    fixture.chain.facts().oldest_metadata = 0;
+    fixture.chain.facts().baked.clear();
+    assert_eq!(fixture.poll(389).await, Some(SeedNonces::Revealed));
+}
+
+#[tokio::test]
 async fn a_new_protocol_does_not_move_the_previous_cycles_commitments_r55() {
     let mut fixture = Fixture::new(&[OURS]);
     let constants = json!({

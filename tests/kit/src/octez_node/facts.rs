@@ -69,6 +69,8 @@ pub struct Facts {
     pub dal_slots: Option<(u32, u32)>,
     /// The blocks below this level have been pruned.
     pub oldest_block: u32,
+    /// The blocks below this level have no metadata, as after a snapshot import.
+    pub oldest_metadata: u32,
     /// User-activated upgrades: the outgoing protocol's last level, and its replacement.
     pub upgrades: Vec<(u32, &'static str)>,
     /// Whether the delegate is deactivated.
@@ -116,6 +118,7 @@ impl Facts {
             missed_at: Vec::new(),
             dal_slots: None,
             oldest_block: 0,
+            oldest_metadata: 0,
             upgrades: Vec::new(),
             is_deactivated: false,
             keys: None,
@@ -207,6 +210,9 @@ impl Facts {
             return (404, String::new());
         }
 
+        let lacks_metadata = block
+            .parse()
+            .is_ok_and(|level: u32| level < self.oldest_metadata);
         let is_delegate = |key: &str| self.baker.is_some_and(|(own, _)| own.to_string() == key);
         let value = match (self.fault, parts) {
             (_, ["ping", "refused"]) => return (404, String::new()),
@@ -220,6 +226,13 @@ impl Facts {
                 );
             }
             (Fault::NoJson, _) => return (200, "<html>".to_owned()),
+            (_, ["metadata"]) if lacks_metadata => {
+                let error = json!([{ "kind": "permanent", "id": "store.metadata_not_found" }]);
+                return (500, error.to_string());
+            }
+            (_, ["operations", "0"]) if lacks_metadata => {
+                json!([{ "contents": [{ "kind": "attestation" }] }])
+            }
             (_, ["header"]) => self.header(),
             (_, ["is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),
             (_, ["mempool", "pending_operations"]) => self.pending(query),
