@@ -21,4 +21,5 @@ pub(crate) mod requests;
 pub(crate) mod restart;
 pub(crate) mod shimmed;
 pub(crate) mod stopped_node;
+pub(crate) mod terminal;
 pub(crate) mod world;

@@ -341,7 +341,7 @@ impl Preflight {
         &mut self,
         keys: &[PublicKeyHash],
     ) -> Result<Option<Hazard>> {
-        let (hazards, _) = self.read_chains(keys).await;
+        let (hazards, _) = self.read_chains(keys).await?;
         let signature = hazards
             .iter()
             .find(|hazard| matches!(hazard, Hazard::RecentSignature { .. }));
@@ -364,7 +364,7 @@ impl Preflight {
 
         let node = LocalNode::running(&self.config, &self.node.keys().await?);
         hazards.extend(self.signer_hazards(keys, &node).await);
-        let (chain_hazards, chains) = self.read_chains(keys).await;
+        let (chain_hazards, chains) = self.read_chains(keys).await?;
         hazards.extend(chain_hazards);
         Ok((hazards, chains))
     }
@@ -398,7 +398,7 @@ impl Preflight {
         Ok(hazards)
     }
 
-    async fn read_chains(&self, keys: &[PublicKeyHash]) -> (Vec<Hazard>, ChainViews) {
+    async fn read_chains(&self, keys: &[PublicKeyHash]) -> Result<(Vec<Hazard>, ChainViews)> {
         let mut hazards = Vec::new();
         // Running without an octez-node is a valid choice, but during a recovery the operator
         // should know what it costs.
@@ -412,10 +412,14 @@ impl Preflight {
         let mut chains = ChainViews::new();
         for octez_node in &self.octez_nodes {
             let (view, result) = octez_node.view(keys).await;
-            hazards.extend(probes::chain(&view, result.err()));
-            chains.entry(octez_node.chain()).or_default().merge(view);
+            // Read the keys after the chain, so that their watermarks cover our own attestations.
+            let state = to_state(&self.node.keys().await?);
+
+            let chain = octez_node.chain();
+            hazards.extend(probes::chain(chain, &view, result.err(), &state));
+            chains.entry(chain).or_default().merge(view);
         }
-        (hazards, chains)
+        Ok((hazards, chains))
     }
 
     /// Refuses, asks or warns as the policy says. Returns whether it asked the operator a question.

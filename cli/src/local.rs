@@ -5,6 +5,7 @@ mod admin_client;
 pub(crate) mod dns;
 pub(crate) mod exit_log;
 pub(crate) mod http;
+pub(crate) mod listing;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod node_toml;

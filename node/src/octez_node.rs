@@ -10,6 +10,7 @@ mod handover;
 pub mod mempool;
 pub(crate) mod nonces;
 mod protocol;
+mod typed_address;
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -28,7 +29,7 @@ use tezos::user_input::trim;
 use tezos::{ChainId, Level};
 
 pub use self::error::OctezError;
-use crate::exit::ExitError;
+pub use self::typed_address::TypedAddress;
 use crate::http_client::{self, describe, root_cause};
 use crate::resolver::Resolver;
 
@@ -228,55 +229,6 @@ impl OctezNode {
 
         // A head that is slightly ahead of our clock counts as new.
         Ok(Duration::try_from(age).unwrap_or_default())
-    }
-
-    /// Interprets an address that an operator typed, and detects the chain unless it names one.
-    pub async fn from_user_input(text: &str) -> Result<Self, ExitError> {
-        let text = trim(text);
-        let mut last_error = text.parse::<Self>().err().unwrap_or_default();
-
-        for node in Self::candidates(text) {
-            // Mainnet is the parser's default, so any other chain was named explicitly.
-            if node.chain != ChainId::MAINNET {
-                return Ok(node);
-            }
-
-            let error = match node.header().await {
-                Ok(head) => {
-                    return Ok(Self {
-                        chain: head.chain_id,
-                        ..node
-                    });
-                }
-                Err(error) => error,
-            };
-            // Here, `unavailable_chain` is set only if no response arrived.
-            last_error = if error.unavailable_chain.is_none() || node.is_https() {
-                error.to_string()
-            } else {
-                node.explain_unreachable().await
-            };
-        }
-        Err(ExitError::failed(last_error))
-    }
-
-    /// Returns the plausible readings of a typed address. Strictly, `http://host` means port 80,
-    /// but most people intend the default RPC port, so both are tried.
-    fn candidates(text: &str) -> Vec<Self> {
-        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
-        let is_plain = !text.contains(['=', '@']) && scheme != Some("https");
-        let with_default_port = match Address::parse_user_input(text, DEFAULT_PORT) {
-            Ok(address) if is_plain => format!("http://{address}").parse::<Self>().ok(),
-            Ok(_) | Err(_) => None,
-        };
-
-        let mut candidates = Vec::new();
-        if scheme.is_some() || with_default_port.is_none() {
-            candidates.extend(text.parse::<Self>().ok());
-        }
-        candidates.extend(with_default_port);
-        candidates.dedup();
-        candidates
     }
 
     /// Explains how to make octez-node reachable at this address.

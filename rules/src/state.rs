@@ -405,6 +405,14 @@ impl EnrolledKey {
         Some(self.watermarks.get(&(chain, kind))?.level_round)
     }
 
+    /// Returns whether this cluster has itself granted a message at or above `position`, as opposed
+    /// to importing or closing that far.
+    #[must_use]
+    pub fn has_granted(&self, chain: ChainId, kind: Kind, position: LevelRound) -> bool {
+        let watermark = self.watermarks.get(&(chain, kind));
+        watermark.is_some_and(|own| own.granted_digest().is_some() && own.level_round >= position)
+    }
+
     /// Returns the highest watermark of any kind on `chain`.
     #[must_use]
     pub fn highest_watermark(&self, chain: ChainId) -> Option<LevelRound> {

@@ -22,7 +22,6 @@ mod rotation;
 mod second_cluster;
 mod settings;
 mod site;
-mod terminal;
 mod threats;
 mod threshold_key;
 mod voting_only;
@@ -31,8 +30,8 @@ use serde_json::json;
 use tezos::{Curve, SecretKey};
 
 use self::site::{Site, UNATTENDED_SETUP};
-use self::terminal::Terminal;
 use crate::support::stopped_node::softhsm;
+use crate::support::terminal::Terminal;
 
 const GREETING: &str = "
     Setting up the first of three nodes. Run this command on one machine only: it will print

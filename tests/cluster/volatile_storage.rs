@@ -40,6 +40,25 @@ async fn init_node() -> TempDir {
     dir
 }
 
+/// A live system's root is an overlay on a tmpfs that only its initramfs could see.
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_full_key_is_not_saved_on_an_overlay_with_a_hidden_layer() {
+    let dir = directory();
+    let text = run_with_mounts(
+        dir.path(),
+        "mkdir memory lower root
+        mount -t tmpfs memory memory
+        mkdir memory/upper memory/work
+        mount -t overlay overlay -o lowerdir=lower,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work root
+        umount -l memory
+        quorate key split --nodes 1,2,3 --whole-key root/whole.key 2>&1
+        find root -type f | wc -l",
+    );
+    assert!(text.contains("may not survive a reboot"), "{text}");
+    assert!(text.ends_with("exit 64\n0\n"), "{text}");
+}
+
 /// The Raspberry Pi's "Overlay File System" would roll the node back at every boot.
 #[tokio::test]
 #[ignore = "needs user namespaces"]

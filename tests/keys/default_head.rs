@@ -1,17 +1,12 @@
 //! `quorate key enroll` defaults `--head` to the `octez_node` in node.toml.
 
-use std::process::Stdio;
-
 use test_kit::octez_node::MockOctezNode;
-use tezos::sanitize::shell_quote;
 use tezos::{Curve, PublicKey};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::Command;
-use tokio::time::timeout;
 
 use super::migrate::import_new_key;
 use crate::support::head_server::{block_header, start_octez_node};
-use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, quorate};
+use crate::support::terminal::Terminal;
+use crate::support::world::{CHAIN, World, attestation, level_round};
 
 #[tokio::test]
 async fn enroll_starts_30_levels_above_the_configured_octez_node() {
@@ -37,6 +32,7 @@ async fn enroll_options_override_the_configured_octez_node() {
 
     for (option, expected) in [
         (format!("--head={CHAIN}={}", other.url), 540),
+        (format!("--head={}", other.url), 540),
         (format!("--chain={CHAIN}=505"), 505),
         ("--any-chain-from=506".to_owned(), 506),
         (format!("--watermarks={CHAIN}=490/0"), 490),
@@ -89,38 +85,11 @@ async fn enroll_starts_the_observation_period_after_its_prompt() {
     let world = start(&configured.url).await;
     let key = import_new_key(&world, Curve::Ed25519).await;
 
-    let command = format!(
-        "exec {} key enroll {} --config {}",
-        shell_quote(quorate()),
-        key.hash(),
-        shell_quote(world.node(1).config())
-    );
-    let mut terminal = Command::from(test_kit::command("script"))
-        .args(["-qefc", &command, "/dev/null"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    let mut keyboard = terminal.stdin.take().unwrap();
-    let screen = terminal.stdout.as_mut().unwrap();
-    let mut shown = Vec::new();
-    while !test_kit::contains(&shown, b"continue:") {
-        let read = timeout(PATIENCE, screen.read_buf(&mut shown)).await;
-        assert!(
-            matches!(read, Ok(Ok(1..))),
-            "no prompt in: {}",
-            String::from_utf8_lossy(&shown)
-        );
-    }
+    let enroll = format!("key enroll {}", key.hash());
+    let terminal = Terminal::on_node(&world, 1, &enroll).play("... continue:");
 
     configured.facts().level = 540;
-    keyboard.write_all(b"yes\n").await.unwrap();
-    let output = timeout(PATIENCE, terminal.wait_with_output())
-        .await
-        .unwrap()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    terminal.exits_with(0, "«yes» ...");
     assert_eq!(first_level(&world, &key).await, Some(570));
 }
 

@@ -1,18 +1,14 @@
 //! `quorate key edit --add-*` and `--remove-*`, which change single items in a policy's lists.
 
-use std::process::Stdio;
-
 use cli::dev::message::consensus;
 use node::admin::{KeyPolicyReport, WatermarkExport};
 use rules::state::{Chains, Policy};
-use tezos::sanitize::shell_quote;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
-use tokio::time::timeout;
 
 use crate::support::baker::Baker;
-use crate::support::world::{CHAIN, Outcome, PATIENCE, World, level_round, quorate};
+use crate::support::terminal::Terminal;
+use crate::support::world::{CHAIN, Outcome, World, level_round, quorate};
 
 const CURVE: Curve = Curve::Ed25519;
 const OTHER_CHAIN: ChainId = ChainId([1, 2, 3, 4]);
@@ -151,44 +147,13 @@ async fn a_list_edit_does_not_undo_a_change_made_during_its_prompt() {
     let world = World::of(&[CURVE]).await;
     edit(&world, "--operation reveal,transaction").await;
 
-    let command = format!(
-        "exec {} key edit {} --add-operation stake --config {}",
-        shell_quote(quorate()),
-        world.key(CURVE).hash(),
-        shell_quote(world.node(2).config())
-    );
-    let mut terminal = Command::from(test_kit::command("script"))
-        .args(["-qefc", &command, "/dev/null"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    let mut keyboard = terminal.stdin.take().unwrap();
-    let screen = terminal.stdout.as_mut().unwrap();
-    let mut shown = Vec::new();
-    while !test_kit::contains(&shown, b"continue:") {
-        let read = timeout(PATIENCE, screen.read_buf(&mut shown)).await;
-        assert!(
-            matches!(read, Ok(Ok(1..))),
-            "no prompt in: {}",
-            String::from_utf8_lossy(&shown)
-        );
-    }
+    let add_stake = format!("key edit {} --add-operation stake", world.key(CURVE).hash());
+    let terminal = Terminal::on_node(&world, 2, &add_stake).play("... continue:");
 
     edit(&world, "--remove-operation transaction").await;
     let revoked = report(&world).await;
 
-    keyboard.write_all(b"yes\n").await.unwrap();
-    let output = timeout(PATIENCE, terminal.wait_with_output())
-        .await
-        .unwrap()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(
-        test_kit::contains(&output.stdout, b"generation"),
-        "{output:?}"
-    );
+    terminal.exits_with(1, "«yes» ... generation ...");
     assert_eq!(report(&world).await.policy, revoked.policy);
 }
 

@@ -7,6 +7,7 @@ use tezos::Curve;
 
 use crate::support::bakery::Bakery;
 use crate::support::playbook::{APPLY, MIGRATE, Playbook};
+use crate::support::terminal::Terminal;
 use crate::support::world::CHAIN;
 
 #[tokio::test]
@@ -51,6 +52,34 @@ async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49()
     playbook.succeeds(2, "key enable $KEY").await;
     playbook.attest(110).await.conflict();
     playbook.attest(140).await.signature();
+}
+
+#[tokio::test]
+async fn enable_warns_about_another_signers_attestation_but_not_about_our_own() {
+    const WARNING: &str = "the chain shows that this key signed";
+
+    let playbook = Playbook::start().await;
+    playbook.succeeds(1, "key disable $KEY").await;
+    // The cluster has attested this very level and round.
+    playbook.attest_elsewhere(100, 0);
+    let output = playbook.succeeds(1, "key enable $KEY").await;
+    assert!(!output.contains(WARNING), "{output}");
+
+    playbook.succeeds(1, "key disable $KEY").await;
+    playbook.attest_elsewhere(101, 0);
+    let output = playbook.succeeds(1, "key enable $KEY").await;
+    assert!(output.contains(WARNING), "{output}");
+}
+
+#[tokio::test]
+async fn enable_refuses_before_it_asks_for_confirmation() {
+    let playbook = Playbook::start().await;
+    playbook.succeeds(1, "key disable $KEY").await;
+    playbook.bakery.chain.facts().fault = Fault::Restarts;
+
+    // Nobody answers, so a question would keep the command from exiting.
+    let enable = format!("key enable {}", playbook.bakery.hash);
+    Terminal::on_node(&playbook.bakery.world, 1, &enable).exits_with(1, "... `--head ...");
 }
 
 #[tokio::test]

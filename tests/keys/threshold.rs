@@ -59,6 +59,14 @@ impl Split {
         Self { dir, report }
     }
 
+    /// Splits a key in Octez's format. That saves no copy of it, so it also works on the overlay of
+    /// a plain container, where `make test` must pass.
+    async fn of_existing_key(world: &World, out: &str, key: &SecretKey) -> Self {
+        let file = world.dir().join(format!("{out}.key"));
+        disk::write_atomically(&file, &[key.reveal().as_bytes()]).unwrap();
+        Self::run(world, out, &["--key", path_str(&file)]).await
+    }
+
     fn hash(&self) -> &str {
         self.report["public_key_hash"].as_str().unwrap()
     }
@@ -221,8 +229,9 @@ async fn assert_refuses_unauthenticated_requests_and_operations(
 #[tokio::test]
 async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
     let mut world = start(&[]).await;
-    let first = Split::run(&world, "a", &[]).await;
-    let second = Split::run(&world, "b", &[]).await;
+    let [key, companion] = [(); 2].map(|()| SecretKey::generate(Curve::Bls12_381).unwrap());
+    let first = Split::of_existing_key(&world, "a", &key).await;
+    let second = Split::of_existing_key(&world, "b", &companion).await;
 
     let (stored, output) = first.store_share(&world, "import", 1, 2).await;
     assert!(
@@ -251,13 +260,12 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
         assert!(list.contains(line), "{list}");
     }
 
-    for split in [&first, &second] {
+    for (split, key) in [(&first, &key), (&second, &companion)] {
         let proof = world
             .quorate(2, &["key", "prove-possession", split.hash()])
             .await;
         assert_eq!(proof.trim(), split.report["proof_of_possession"]);
 
-        let key = split.full_key(&world);
         let proof: Signature = proof.trim().parse().unwrap();
         key.public_key()
             .verify_possession(key.public_key().as_raw(), &proof)
@@ -270,8 +278,6 @@ async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
         );
     }
 
-    let key = first.full_key(&world);
-    let companion = second.full_key(&world);
     assert_refuses_unauthenticated_requests_and_operations(&mut world, key.public_key()).await;
 
     // Any two nodes can sign.

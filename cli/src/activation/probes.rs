@@ -8,8 +8,9 @@ use rules::NodeId;
 use rules::change::{ChainView, Head};
 use rules::lost_cluster::LostCluster;
 use rules::member::Member;
+use rules::state::State;
 use status::{BLOCK_TIME_S, Status};
-use tezos::PublicKeyHash;
+use tezos::{ChainId, Kind, PublicKeyHash};
 
 use super::Hazard;
 use crate::recovery::OldCluster;
@@ -98,7 +99,12 @@ async fn old_node(
 ///
 /// Finding none doesn't prove that no other signer is running, because a small baker may have had
 /// no rights.
-pub(super) fn chain(view: &ChainView, error: Option<OctezError>) -> Vec<Hazard> {
+pub(super) fn chain(
+    chain: ChainId,
+    view: &ChainView,
+    error: Option<OctezError>,
+    state: &State,
+) -> Vec<Hazard> {
     let error = error.map(|error| error.to_string());
     let Head::Current(head) = view.head else {
         return error
@@ -107,7 +113,11 @@ pub(super) fn chain(view: &ChainView, error: Option<OctezError>) -> Vec<Hazard> 
             .collect();
     };
 
-    let signature = view.attested.values().max().map(|attested| {
+    let foreign = view.attested.iter().filter(|(hash, attested)| {
+        let key = state.keys.get(hash);
+        !key.is_some_and(|key| key.has_granted(chain, Kind::Attestation, **attested))
+    });
+    let signature = foreign.map(|(_, attested)| attested).max().map(|attested| {
         // The head contains the attestations for the level before it.
         let levels_ago = head
             .get()

@@ -7,6 +7,7 @@ use std::ptr;
 
 use super::client::{WalletClient, has_base_dir};
 use super::connection::Connection;
+use crate::local::listing::Listing;
 use crate::local::octez::{Program, Survey, UnidentifiedUnit};
 use crate::local::shell_command::{Inspection, NotInspected};
 use crate::local::systemd::Unit;
@@ -20,6 +21,8 @@ pub(crate) struct HostInventory {
     pub(crate) unidentified_signers: Vec<NotInspected>,
     /// What the search couldn't look at.
     pub(crate) gaps: Vec<NotInspected>,
+    /// The files and directories that we couldn't read while looking for programs and wallets.
+    pub(crate) unlisted: Vec<NotInspected>,
 }
 
 impl HostInventory {
@@ -41,8 +44,13 @@ impl HostInventory {
             }
         }
 
+        let mut listing = Listing::default();
+        Wallet::search(&survey.programs, &mut listing);
+        let unlisted = [survey.unlisted, listing.not_inspected()];
+
         Self {
             connections,
+            unlisted: unlisted.into_iter().flatten().collect(),
             programs: survey.programs,
             unidentified_units: survey.unidentified_units,
             unidentified_signers: survey.unidentified_signers,

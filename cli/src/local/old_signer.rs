@@ -272,6 +272,7 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
             .gaps
             .iter()
             .chain(&survey.unidentified_signers)
+            .chain(&survey.unlisted)
             .map(ToString::to_string),
     );
     let exposed = node.signers.iter().filter_map(diagnose_exposure);

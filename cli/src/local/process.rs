@@ -12,6 +12,8 @@ use raft_store::disk::mount::Mount;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::time::{ClockId, clock_gettime};
 
+use super::listing::Listing;
+
 /// `/proc` reports times in hundredths of a second on all supported architectures.
 const TICK_MS: u64 = 10;
 
@@ -27,9 +29,14 @@ impl Process {
     }
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        Self::list(&mut Listing::default())
+    }
+
+    /// Like [`Self::all`], for a caller that reports whether we could look.
+    pub(super) fn list(listing: &mut Listing) -> impl Iterator<Item = Self> + use<> {
+        let entries = listing.entries(Path::new("/proc")).into_iter();
         entries
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .filter_map(|entry| entry.file_name()?.to_str()?.parse().ok())
             .map(Self::new)
     }
 
@@ -157,7 +164,7 @@ impl Process {
         // the inodes.
         let sources = mount_sources(
             &self.read("mountinfo")?,
-            &fs::read_to_string("/proc/self/mountinfo").ok()?,
+            &Self::new(std::process::id()).read("mountinfo")?,
         );
         for prefix in inside.ancestors() {
             let Ok(suffix) = inside.strip_prefix(prefix) else {
@@ -174,7 +181,9 @@ impl Process {
     }
 
     pub(super) fn read(self, entry: &str) -> Option<String> {
-        Some(String::from_utf8_lossy(&fs::read(self.path(entry)).ok()?).into_owned())
+        fs::read(self.path(entry))
+            .ok()
+            .map(String::from_utf8_lossy_owned)
     }
 
     fn status_number(self, field: &str) -> Option<u32> {

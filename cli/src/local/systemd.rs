@@ -1,12 +1,12 @@
 //! Reads the state and the dependencies of systemd units.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use nix::unistd::Uid;
 use serde::{Deserialize, Serialize};
 
+use super::listing::Listing;
 use super::shell_command::{Inspection, ShellCommand, account};
 
 /// The targets that a normal boot reaches.
@@ -56,15 +56,20 @@ impl Unit {
 
     /// Lists the services whose names match one of the patterns, separately for the system's
     /// service manager and each user's.
-    pub(super) fn matching(patterns: &[&str]) -> Vec<Inspection<BTreeSet<Self>>> {
+    pub(super) fn matching(
+        patterns: &[&str],
+        listing: &mut Listing,
+    ) -> Vec<Inspection<BTreeSet<Self>>> {
         if !has_systemd() {
             return Vec::new();
         }
 
         let mut listings = vec![Self::matching_in_manager(None, patterns)];
-        for session in fs::read_dir("/run/user").into_iter().flatten().flatten() {
-            if may_exist(session.path().join("systemd/private"))
-                && let Ok(uid) = session.file_name().to_string_lossy().parse()
+        for session in listing.entries(Path::new("/run/user")) {
+            if may_exist(session.join("systemd/private"))
+                && let Some(uid) = session
+                    .file_name()
+                    .and_then(|name| name.to_str()?.parse().ok())
             {
                 listings.push(Self::matching_in_manager(Some(uid), patterns));
             }

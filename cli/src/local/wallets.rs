@@ -13,6 +13,7 @@ use tezos::user_input::trim;
 use tezos::{Level, PublicKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
+use super::listing::Listing;
 use super::octez::{Program, Settings, Survey, client_settings, is_owned_by_root_or, owner};
 use super::signer_url::SignerUrl;
 use crate::migrate::octez_baker;
@@ -88,10 +89,15 @@ impl Wallet {
 
     /// Returns the wallets of `programs`, and any others in the usual locations.
     pub(crate) fn all(programs: &[Program]) -> BTreeSet<Self> {
-        usual_locations()
+        Self::search(programs, &mut Listing::default())
+    }
+
+    /// Like [`Self::all`], for a caller that reports where we couldn't look.
+    pub(crate) fn search(programs: &[Program], listing: &mut Listing) -> BTreeSet<Self> {
+        usual_locations(listing)
             .into_iter()
             .map(|dir| Self::new(dir).follow_redirect(programs))
-            .filter(|wallet| wallet.dir.join("public_key_hashs").exists())
+            .filter(|wallet| listing.contains(&wallet.dir, "public_key_hashs"))
             .chain(
                 programs
                     .iter()
@@ -133,13 +139,17 @@ impl Wallet {
     }
 
     /// Returns the backups that `quorate connect` has made of it.
-    pub(crate) fn backups(&self) -> impl Iterator<Item = Self> {
-        dir_entries(&self.dir)
+    pub(crate) fn backups(&self, listing: &mut Listing) -> Vec<Self> {
+        listing
+            .entries(&self.dir)
+            .into_iter()
             .filter(|dir| {
                 dir.file_name()
                     .is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
             })
+            .filter(|dir| listing.contains(dir, "secret_keys"))
             .map(Self::new)
+            .collect()
     }
 
     /// Reads one of the wallet's files, which can contain secret keys.
@@ -237,7 +247,8 @@ impl Wallet {
 
     /// Returns the highest level that this wallet's baker has requested for a key, on any chain.
     pub(crate) fn highest_requested_level(&self, key: PublicKeyHash) -> Option<Level> {
-        let files = dir_entries(&self.dir).filter_map(|path| {
+        let files = fs::read_dir(&self.dir).ok()?.filter_map(|entry| {
+            let path = entry.ok()?.path();
             let name = path.file_name()?.to_str()?;
             octez_baker::watermarks(name, octez_baker::chain_of(name)?, &self.read_file(name)?).ok()
         });
@@ -296,7 +307,7 @@ pub(crate) fn real_path(path: &Path) -> PathBuf {
 }
 
 /// Returns the directories in which Octez, octez-manager and TezBake keep wallets by default.
-fn usual_locations() -> Vec<PathBuf> {
+fn usual_locations(listing: &mut Listing) -> Vec<PathBuf> {
     const WALLET_NAMES: [&str; 4] = [
         ".tezos-client",
         ".octez-client",
@@ -304,28 +315,23 @@ fn usual_locations() -> Vec<PathBuf> {
         ".octez-signer",
     ];
 
-    let accounts = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let accounts = listing.text(Path::new("/etc/passwd"));
+    let tezbake_services = listing.entries(Path::new("/bake-buddy"));
     let homes = accounts
         .lines()
         .filter_map(|account| account.split(':').nth(5))
         .map(PathBuf::from)
         .chain(env::home_dir())
-        .chain(dir_entries(Path::new("/bake-buddy")).map(|dir| dir.join("data")));
+        .chain(tezbake_services.iter().map(|dir| dir.join("data")));
 
     let mut locations = Vec::new();
     for home in homes {
-        locations.extend(dir_entries(&home.join(".local/share/octez")));
+        // Start with the home itself, so that an unreadable one is reported only once.
+        if listing.contains(&home, ".local") {
+            locations.extend(listing.entries(&home.join(".local/share/octez")));
+        }
         locations.extend(WALLET_NAMES.map(|name| home.join(name)));
     }
-    locations.extend(dir_entries(Path::new("/var/lib/octez")));
+    locations.extend(listing.entries(Path::new("/var/lib/octez")));
     locations
-}
-
-/// Lists a directory, ignoring anything that can't be read.
-fn dir_entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
 }

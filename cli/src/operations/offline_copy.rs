@@ -27,37 +27,36 @@ pub(super) async fn ask_for_directory(check: impl Fn(&Path) -> Result<()>) -> Re
     .await
 }
 
-/// Refuses storage that is known to lose files.
+/// Refuses storage that loses files, and warns if we can't tell that it keeps them.
 pub(super) fn check_is_durable(dir: &Path) -> Result<()> {
-    match durability::check(dir) {
-        Err(risk) if risk.is_certain => Err(ExitError::new(
-            Exit::Config,
-            format!(
-                "A copy in {} may not survive a reboot, because {}. Choose removable storage, or \
-                 a directory on this machine's disk from which you then move the copy.",
-                dir.display(),
-                risk.reason
-            ),
-        )),
-        Ok(()) | Err(_) => Ok(()),
+    let Err(risk) = durability::check(dir) else {
+        return Ok(());
+    };
+    let doubt = format!(
+        "copy in {} may not survive a reboot, because {}",
+        dir.display(),
+        risk.reason
+    );
+
+    // An offline computer often runs a live system, whose overlay is in memory that we can't see.
+    let is_overlay = risk.has_old_files;
+    if risk.is_certain || is_overlay {
+        let message = format!(
+            "A {doubt}. Choose removable storage, or a directory on this machine's disk from which \
+             you then move the copy."
+        );
+        return Err(ExitError::new(Exit::Config, message));
     }
+
+    output::danger(&format!(
+        "the {doubt}. Make sure that you have the keys on offline storage before you rely on them."
+    ));
+    Ok(())
 }
 
-/// Warns if a copy in `dir` could be lost together with this node, or if we can't tell that it would
-/// survive a reboot.
-pub(super) fn warn_if_at_risk(dir: &Path, data_dir: &Path) {
-    let risk = durability::check(dir).err();
-    let is_on_own_disk = is_on_own_disk(dir, data_dir);
-
-    // On the node's own disk, a mere doubt adds nothing to the second warning.
-    if let Some(risk) = risk.filter(|_| !is_on_own_disk) {
-        output::danger(&format!(
-            "the copy of the keys in {} may not survive a reboot, because {}. Make sure that you \
-             have it on offline storage before you register the keys.",
-            dir.display(),
-            risk.reason
-        ));
-    } else if is_on_own_disk {
+/// Warns if a copy in `dir` would be lost together with this node.
+pub(super) fn warn_if_on_own_disk(dir: &Path, data_dir: &Path) {
+    if is_on_own_disk(dir, data_dir) {
         output::warning(&format!(
             "{} is on this node's own disk, so that copy of the keys would be lost with the node. \
              Check that your removable storage is mounted, or move the copy afterward.",

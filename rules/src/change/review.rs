@@ -229,7 +229,8 @@ fn opens_signed_levels(effect: &Effect, evidence: &Evidence) -> impl Iterator<It
 /// Returns whether the key's watermarks account for a message, because this cluster has signed that
 /// far or has imported the watermarks of the signer that did.
 fn is_covered(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
-    if has_signed_as_far_as(sighting, chain, effect) {
+    let before = effect.before.as_ref();
+    if before.is_some_and(|key| key.has_granted(chain, sighting.kind, sighting.position)) {
         return true;
     }
 
@@ -239,14 +240,6 @@ fn is_covered(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
         .is_some_and(|open| open.level < sighting.position.level);
     effect.after.watermark(chain, sighting.kind) >= Some(sighting.position)
         && !reopens_preattestations
-}
-
-fn has_signed_as_far_as(sighting: Sighting, chain: ChainId, effect: &Effect) -> bool {
-    effect
-        .before
-        .as_ref()
-        .and_then(|before| before.watermarks.get(&(chain, sighting.kind)))
-        .is_some_and(|own| own.granted_digest().is_some() && own.level_round >= sighting.position)
 }
 
 /// A first level may be all that protects the levels of a previous signer, whose signatures can be

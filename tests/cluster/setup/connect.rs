@@ -532,7 +532,8 @@ fn rotation_asks_again_for_a_weak_password_and_warns_about_a_copy_on_the_nodes_d
     site.script(1, UNATTENDED_SETUP).unwrap();
 
     site.run(1, "key rotate new --generate").play(
-        "... node's own disk, ... (yes/no): «yes» ... Choose a password ... keys: «a» Repeat the password: «a»
+        "... node's own disk, ... This enrolls the companion key * and the consensus key *
+        The password needs ... Choose a password ... keys: «a» Repeat the password: «a»
         ... at least 12 characters, ... Choose a password",
     );
     assert!(!site.path(1, "new/secret_keys").exists());

@@ -2,9 +2,11 @@
 //! propagating settings.
 
 use serde_json::json;
+use tezos::sanitize::shell_quote;
 
 use super::site::{Site, UNATTENDED_SETUP};
 use super::{BAKER, CONFIRM_NODES, ENROLL, INVITE, SECRET};
+use crate::support::world::quorate;
 
 #[test]
 #[ignore = "in test-rest"]
@@ -201,6 +203,23 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
         forgotten.contains(&site.expand("10.0.0.1:7101")),
         "{forgotten}"
     );
+}
+
+/// The node's VPN is down, for example, when configuration management repeats the command.
+#[test]
+fn a_script_moves_a_node_only_to_an_address_that_it_names() {
+    let site = Site::new();
+    site.script(1, UNATTENDED_SETUP).unwrap();
+    site.stop(1);
+    site.sh(1, "sed -i s/10.0.0.1:/192.168.254.9:/ node.toml")
+        .unwrap();
+    let settings = site.sh(1, "cat node.toml").unwrap();
+
+    let setup = format!("{} --config node.toml setup --yes", shell_quote(quorate()));
+    let error = site.sh(1, &setup).unwrap_err();
+    assert!(error.contains("VPN first"), "{error}");
+    assert!(error.contains("`--address`"), "{error}");
+    assert_eq!(site.sh(1, "cat node.toml").unwrap(), settings);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use tezos::sanitize::shell_quote;
 use tezos::{ChainId, PublicKey};
 
 use super::site::Site;
-use super::terminal::Terminal;
 use super::{AUTHORIZED_KEY, BAKER, GREETING, INVITE, join_both};
+use crate::support::terminal::Terminal;
 use crate::support::world::quorate;
 
 const REMAINING_STEPS: &str = "
@@ -34,6 +34,7 @@ fn setup_until_invitation(site: &Site) -> Terminal {
         Directory for the copy: «$DIR/usb» warning: ... afterward.";
     let save = "
         This enrolls ... consensus key *
+        The password needs at least 12 characters, of which 6 are different.
         Choose a password for the new keys: «correct horse battery»
         Repeat the password: «correct horse» The passwords differ. Try again.
         Choose a password for the new keys: «correct horse battery»
@@ -235,12 +236,11 @@ fn a_spare_machine_does_not_enroll_registered_keys() {
     );
     assert_eq!(site.key_file_count(2), 0);
 
-    // A script may register its keys first, so a rotation only warns.
     site.script(2, "setup --no-key --yes").unwrap();
     site.write(2, "words", "correct horse battery");
-    site.run(2, "key rotate ../usb --password-file words")
-        .play("... WARNING: * is already registered.")
-        .press_ctrl_c();
+    let rotate = "key rotate ../usb --password-file words --authorized-key $CLIENT_KEY --yes";
+    site.fails_with(2, rotate, "is already registered");
+    assert_eq!(site.key_file_count(2), 0);
 }
 
 #[test]

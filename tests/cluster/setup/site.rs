@@ -21,7 +21,7 @@ use test_kit::wait_for_blocking;
 use tezos::authentication::authentication_message;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 
-use super::terminal::{Terminal, expand};
+use crate::support::terminal::{Terminal, expand};
 use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
 /// Two well-known Octez sandbox accounts. `$OTHER_SECRET` must be expanded before its prefix

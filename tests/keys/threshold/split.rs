@@ -114,7 +114,14 @@ fn a_rejected_split_creates_and_overwrites_no_files() {
 
 #[test]
 fn a_weak_password_is_refused() {
-    for password in ["a", "Xk3-pQ9-zT4", "aaaaaaaaaaaaaaaab"] {
+    for password in [
+        "a",
+        "Xk3-pQ9-zT4",
+        "aaaaaaaaaaaaaaaab",
+        // Each of these has enough bytes, and enough different ones.
+        "пароль",
+        "我的密码我的密码我的密码",
+    ] {
         let workdir = Workdir::new();
         workdir.write("password", password.as_bytes());
         workdir.assert_fails(&format!("{SPLIT} --nodes 1,2,3"), "at least 12 characters");

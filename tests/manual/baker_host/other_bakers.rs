@@ -221,3 +221,20 @@ async fn a_general_purpose_unit_is_never_restarted() {
     host.assert_fails(CONNECT, "startup.service may do more");
     assert_eq!(host.attest(1), "502 old");
 }
+
+#[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
+async fn nothing_that_is_hard_to_read_hides_a_wallet_silently() {
+    let host = connected_baker().await;
+
+    // Even root can't list a link that points to itself.
+    host.paste("ln -s octez /var/lib/octez");
+    let output = host.check_baker().unwrap();
+    assert_contains_all(&output, &["could not inspect", "/var/lib/octez"]);
+
+    host.paste(
+        r"mkdir /home/keys && cp -r /var/tezos/old /home/keys/.tezos-client &&
+        printf 'keys:x:1500:1500:Zo\353:/home/keys:/bin/sh\n' >>/etc/passwd",
+    );
+    host.check_fails_with("wallet_bypasses", &["/home/keys/.tezos-client"]);
+}

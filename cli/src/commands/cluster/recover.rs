@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use futures_util::future::join_all;
 use node::config::Config;
-use node::octez_node::OctezNode;
+use node::octez_node::TypedAddress;
 use rules::change::Intent;
 use status::Status;
 use tezos::{ChainId, Level};
@@ -26,10 +27,9 @@ pub(in crate::commands) struct RecoverArgs {
     watermarks: Vec<PathBuf>,
     /// Read the current level from this octez-node. Can be repeated
     ///
-    /// For a chain other than Mainnet, put its ID before the URL. Defaults to `octez_node` in
-    /// node.toml, unless you pass --first-level.
-    #[arg(long, value_name = "[CHAIN=]URL")]
-    head: Vec<OctezNode>,
+    /// Defaults to `octez_node` in node.toml, unless you pass --first-level.
+    #[arg(long, value_name = "[CHAIN=]ADDRESS")]
+    head: Vec<TypedAddress>,
     /// Sign nothing below this level; use this if no octez-node is available. Can be repeated
     #[arg(long, value_name = "CHAIN=LEVEL", value_parser = chain_and_first_level)]
     first_level: Vec<(ChainId, Level)>,
@@ -46,19 +46,22 @@ pub(in crate::commands) struct RecoverArgs {
 }
 
 impl RecoverArgs {
-    pub(super) fn run(mut self, config_file: &Path) -> Result<()> {
+    pub(super) fn run(self, config_file: &Path) -> Result<()> {
         // Report a bad file even if there is no node.
         backups::read_each(&self.watermarks)?;
         let config = Config::load(config_file)?;
-        if self.head.is_empty() && self.first_level.is_empty() {
-            self.head.extend(config.octez_node.clone());
-        }
 
         with_node(config_file, async |node| {
+            let mut octez_nodes =
+                join_all(self.head.iter().map(TypedAddress::resolve_or_assume)).await;
+            if octez_nodes.is_empty() && self.first_level.is_empty() {
+                octez_nodes.extend(config.octez_node.clone());
+            }
+
             let files = backups::without_own(&self.watermarks, &node).await?;
             let recovery = ManualRecovery {
                 old: backups::read(&files)?,
-                octez_nodes: self.head,
+                octez_nodes,
                 given_levels: self.first_level,
                 margin: self.margin,
                 intent: Intent {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use node::octez_node::OctezNode;
+use node::octez_node::TypedAddress;
 
 use crate::Result;
 use crate::commands::shared::key_change::KeyArgs;
@@ -15,8 +15,8 @@ pub(in crate::commands) struct EnableArgs {
     args: KeyArgs,
     /// RPC address of the octez-node that reports the current level. Default: `octez_node` in
     /// node.toml
-    #[arg(long, value_name = "[CHAIN=]URL")]
-    head: Option<OctezNode>,
+    #[arg(long, value_name = "[CHAIN=]ADDRESS")]
+    head: Option<TypedAddress>,
 }
 
 impl EnableArgs {
@@ -24,7 +24,7 @@ impl EnableArgs {
         let change = self.args.change()?;
         self.args
             .options
-            .print(&change.enable(config_file, self.head)?)?;
+            .print(&change.enable(config_file, self.head.as_ref())?)?;
         if self.args.options.json {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use node::config::Config;
-use node::octez_node::OctezNode;
+use node::octez_node::TypedAddress;
 use rules::change::Intent;
 
 use crate::Result;
@@ -30,16 +30,16 @@ pub(in crate::commands) struct EnrollArgs {
     /// Start signing 30 levels above the head of this octez-node
     ///
     /// Stop the old signer first. The nodes watch for it in the meantime, so node.toml must have an
-    /// `octez_node` for the same chain. For a chain other than Mainnet, put its ID before the URL:
+    /// `octez_node` for the same chain. To insist on a chain, put its ID first:
     /// `--head NetX...=http://127.0.0.1:8732`.
     ///
     /// Default for new keys: `octez_node` in node.toml, unless another option sets the first level.
     #[arg(
         long,
-        value_name = "[CHAIN=]URL",
+        value_name = "[CHAIN=]ADDRESS",
         conflicts_with_all = ["chains", "any_chain_from"]
     )]
-    head: Option<OctezNode>,
+    head: Option<TypedAddress>,
     /// Import the previous signer's high watermarks. Can be repeated
     ///
     /// To read a file or directory, use `octez-baker:PATH` (which every baker has), `octez:PATH`,
@@ -78,10 +78,10 @@ pub(in crate::commands) struct EnrollArgs {
 impl EnrollArgs {
     pub(super) fn run(self, config_file: &Path) -> Result<()> {
         let config = Config::load(config_file)?;
-        let enroll = Enroll {
+        let mut enroll = Enroll {
             keys: self.keys,
             companion: self.companion,
-            head: self.head,
+            head: None,
             watermarks: self.watermarks,
             old_signer: self.old_signer,
             policy: self.policy.into_edit(),
@@ -94,6 +94,9 @@ impl EnrollArgs {
         };
 
         with_node(config_file, async |node| {
+            if let Some(head) = &self.head {
+                enroll.head = Some(head.resolve_or_assume().await);
+            }
             let enrolled = enroll.run(&config, &node).await?;
             if self.json {
                 return print_json(&enrolled);

@@ -48,7 +48,6 @@ impl RotateArgs {
         let rotate = Rotate {
             wallet: self.wallet,
             generate: self.generate,
-            needs_confirmation: true,
             baker: self.baker,
             octez_node: self.octez_node,
             password_file: self.password_file,

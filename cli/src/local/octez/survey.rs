@@ -1,6 +1,6 @@
 //! Searches this machine's processes and systemd units for bakers and signers.
 //!
-//! **Invariant:** whatever can't be inspected is listed in [`Survey::gaps`], so that finding
+//! **Invariant:** whatever can't be inspected is listed in the [`Survey`], so that finding
 //! nothing is never confused with being unable to look.
 
 use std::collections::BTreeSet;
@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::arguments::Arguments;
 use super::program::Program;
 use super::units::{self, BAKER_PATTERN, SIGNER_PATTERN, UNIT_PATTERNS};
+use crate::local::listing::Listing;
 use crate::local::process::Process;
 use crate::local::shell_command::{Inspection, NotInspected};
 use crate::local::systemd::Unit;
@@ -23,6 +24,8 @@ pub(crate) struct Survey {
     /// recognize. Unlike `gaps`, they aren't a fault that the operator could fix.
     pub(crate) unidentified_signers: Vec<NotInspected>,
     pub(crate) gaps: Vec<NotInspected>,
+    /// The directories that we couldn't list. Like `unidentified_signers`, this is only a hint.
+    pub(crate) unlisted: Option<NotInspected>,
 }
 
 /// A unit that runs no baker now, but might start one in a way that we can't read, such as through
@@ -48,7 +51,8 @@ impl Survey {
     pub(crate) fn run(include_opaque: bool) -> Self {
         let _progress = Progress::start("Looking for bakers and signers on this machine");
         let mut survey = Self::default();
-        for process in Process::all() {
+        let mut listing = Listing::default();
+        for process in Process::list(&mut listing) {
             let result = survey.add_process(process);
             survey.gaps.extend(result.err());
         }
@@ -56,9 +60,9 @@ impl Survey {
             .programs
             .retain(|program| include_opaque || !program.is_opaque());
 
-        for listing in Unit::matching(&UNIT_PATTERNS) {
-            survey.gaps.extend(listing.as_ref().err().cloned());
-            for unit in listing.into_iter().flatten() {
+        for units in Unit::matching(&UNIT_PATTERNS, &mut listing) {
+            survey.gaps.extend(units.as_ref().err().cloned());
+            for unit in units.into_iter().flatten() {
                 let result = survey.add_unit(unit);
                 survey.gaps.extend(result.err());
             }
@@ -70,6 +74,7 @@ impl Survey {
         survey
             .gaps
             .extend(survey.programs.iter().filter_map(unknown_settings));
+        survey.unlisted = listing.not_inspected();
         survey
     }
 

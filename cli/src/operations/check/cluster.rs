@@ -233,6 +233,7 @@ impl Cluster<'_> {
             mut programs,
             unidentified_signers,
             gaps,
+            unlisted,
             ..
         } = Survey::run(self.machine.is_service());
         programs.retain(|program| !program.is_one_of(&self.machine.upstream_signers()));
@@ -264,7 +265,8 @@ impl Cluster<'_> {
             finding
                 .map(|finding| self.with_device_advice(finding))
                 .into_iter()
-                .chain(unidentified_signers.iter().map(signers::unidentified)),
+                .chain(unidentified_signers.iter().map(signers::unidentified))
+                .chain(unlisted.iter().map(Finding::unlisted)),
             &gaps,
         );
     }

@@ -128,6 +128,19 @@ impl Finding {
         Problem::new(code, severity, diagnosis).into()
     }
 
+    /// This is only a hint, because most unreadable directories have nothing to do with Tezos.
+    pub(super) fn unlisted(paths: &NotInspected) -> Self {
+        Self::new(
+            LocalCode::NotInspected,
+            Severity::Nothing,
+            paths.to_string(),
+        )
+        .with_fix(
+            "A wallet or signer with your key could be hiding there. Run this command as root, or \
+             look for yourself.",
+        )
+    }
+
     pub(super) fn not_inspected(gap: &NotInspected) -> Self {
         // Other users can never inspect everything, and their checks must still be able to pass.
         let (severity, fix) = if Uid::effective().is_root() {

@@ -17,6 +17,7 @@ use crate::baker_host::client::WalletClient;
 use crate::baker_host::frontend::Frontend;
 use crate::baker_host::inventory::HostInventory;
 use crate::local::http::get;
+use crate::local::listing::Listing;
 use crate::local::machine::Machine;
 use crate::local::octez::owner;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
@@ -155,6 +156,7 @@ impl<'inventory> WalletCheck<'_, 'inventory> {
         }
 
         report.extend(self.inventory.gaps.iter().map(Finding::not_inspected));
+        report.extend(self.inventory.unlisted.iter().map(Finding::unlisted));
         if dirs.is_empty() || self.inventory.is_incomplete() {
             report.extend(findings);
         } else {
@@ -224,7 +226,8 @@ fn unreadable(wallet: &Wallet) -> Finding {
 
 /// `quorate connect` backs up a wallet before replacing its keys, so a secret can survive there.
 fn check_backups(report: &mut Report, wallet: &Wallet, keys: &KeyLookups) {
-    for backup in wallet.backups() {
+    let mut listing = Listing::default();
+    for backup in wallet.backups(&mut listing) {
         let has_secret_key = keys
             .enrolled
             .iter()
@@ -235,6 +238,7 @@ fn check_backups(report: &mut Report, wallet: &Wallet, keys: &KeyLookups) {
             report.extend(secret_in_backup(&backup, severity));
         }
     }
+    report.extend(listing.not_inspected().iter().map(Finding::unlisted));
 }
 
 fn lookup_failed(key: &PublicKeyHash) -> Finding {

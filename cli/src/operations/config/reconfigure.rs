@@ -68,10 +68,16 @@ pub(crate) async fn update_address(
     };
 
     if host.address.is_none() {
-        output::paragraph(&format!(
+        let advice = format!(
             "This host no longer has the node's address, {old}. {MISSING_ADDRESS_ADVICE}, move \
-             the node."
-        ));
+             the node"
+        );
+        // A script can't know whether the address will return, and would cut the node off if it does.
+        if !prompt.is_attended() {
+            let message = format!("{advice} by passing its new address with `--address`.");
+            return Err(ExitError::failed(message));
+        }
+        output::paragraph(&format!("{advice}."));
     }
 
     let new = host.choose_address(config.octez_node.as_ref()).await?;

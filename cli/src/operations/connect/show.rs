@@ -38,7 +38,11 @@ pub(crate) fn run(machine: &Machine, inventory: &HostInventory) {
             ));
         }
     }
-    for gap in inventory.gaps.iter().chain(&inventory.unidentified_signers) {
+    let hints = inventory
+        .unidentified_signers
+        .iter()
+        .chain(&inventory.unlisted);
+    for gap in inventory.gaps.iter().chain(hints) {
         output::warning(&gap.to_string());
     }
 }

@@ -7,13 +7,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use futures_util::future::OptionFuture;
 use futures_util::{StreamExt as _, stream};
 use node::admin::{KeyPolicyReport, KeyReports, explain_refusal};
 use node::cluster::OutstandingGrants;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use node::octez_node::OctezNode;
+use node::octez_node::TypedAddress;
 use raft_store::replica::Committed;
 use rules::change::{self, Intent, Resume, Stop};
 use rules::command::{Edit, OperatorCommand, Refusal};
@@ -262,7 +263,7 @@ impl KeyChange {
     }
 
     /// Commits nothing unless every key can be enabled.
-    pub(crate) fn enable(&self, file: &Path, head: Option<OctezNode>) -> Result<ChangeOutput> {
+    pub(crate) fn enable(&self, file: &Path, head: Option<&TypedAddress>) -> Result<ChangeOutput> {
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let mut current = Vec::new();
@@ -273,6 +274,7 @@ impl KeyChange {
             }
 
             let config = Config::load(file)?;
+            let head = OptionFuture::from(head.map(TypedAddress::resolve_or_assume)).await;
             let plan = async || Resumption::plan(&config, &node, head.as_ref(), &current).await;
             // Refuse before the operator has been asked anything.
             plan().await?;

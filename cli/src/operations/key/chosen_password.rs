@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use node::exit::{Exit, ExitError};
 use node::keys::password::Password;
 use status::phrasing::capitalize;
+use zeroize::Zeroizing;
 
 use super::passwords::Passwords;
 use crate::Result;
@@ -44,8 +45,9 @@ pub(crate) fn read(passwords: &Passwords, purpose: Purpose) -> Result<Password> 
 }
 
 fn check_strength(password: Password, purpose: Purpose) -> Result<Password> {
-    let bytes = password.as_bytes();
-    if bytes.len() >= LENGTH_MIN && BTreeSet::from_iter(bytes).len() >= DISTINCT_CHARACTERS_MIN {
+    let text = Zeroizing::new(String::from_utf8_lossy(password.as_bytes()).into_owned());
+    let distinct = BTreeSet::from_iter(text.chars());
+    if text.chars().count() >= LENGTH_MIN && distinct.len() >= DISTINCT_CHARACTERS_MIN {
         return Ok(password);
     }
 
@@ -59,10 +61,14 @@ fn check_strength(password: Password, purpose: Purpose) -> Result<Password> {
     Err(ExitError::new(
         Exit::Password,
         format!(
-            "anyone who obtains {file} could guess this password. Choose one with at least \
-             {LENGTH_MIN} characters, of which {DISTINCT_CHARACTERS_MIN} are different{alternative}"
+            "anyone who obtains {file} could guess this password. Choose one with {}{alternative}",
+            rule()
         ),
     ))
+}
+
+fn rule() -> String {
+    format!("at least {LENGTH_MIN} characters, of which {DISTINCT_CHARACTERS_MIN} are different")
 }
 
 fn prompt(purpose: Purpose) -> Result<Password> {
@@ -77,6 +83,7 @@ fn prompt(purpose: Purpose) -> Result<Password> {
         });
     }
 
+    output::paragraph(&format!("The password needs {}.", rule()));
     loop {
         if let Some(password) = prompt_twice(purpose)? {
             match check_strength(password, purpose) {

@@ -112,7 +112,7 @@ impl ObservationPeriod {
         Err(ExitError::failed(format!(
             "{key} needs an observation period, because another signer may have used it, but the \
              chain head is unknown: {reason}.\n\
-             Name a synced octez-node: `quorate key enable {key} --head {chain}=URL`\n\
+             To use a synced octez-node, repeat this command with `--head {chain}=URL`\n\
              nothing was changed"
         )))
     }
@@ -180,8 +180,8 @@ impl ObservationPeriod {
 
         Err(ExitError::failed(format!(
             "another signer has used {key}, so it needs an observation period on {chain}, but \
-             {reason}. Once that signer is off for good, start the octez-node, or use a different \
-             one: `quorate key enable {key} --head {chain}=URL`\n\
+             {reason}. Once that signer is off for good, start the octez-node, or repeat this \
+             command with `--head {chain}=URL` to use a different one\n\
              nothing was changed"
         )))
     }

@@ -33,8 +33,6 @@ use crate::ui::{Prompt, output, prompt};
 pub(crate) struct Rotate {
     pub(crate) wallet: PathBuf,
     pub(crate) generate: bool,
-    /// Whether to ask the operator before enrolling the keys.
-    pub(crate) needs_confirmation: bool,
     pub(crate) baker: Option<PublicKeyHash>,
     pub(crate) octez_node: Option<String>,
     pub(crate) password_file: Option<PathBuf>,
@@ -123,7 +121,6 @@ impl Rotate {
             .filter(|new| reports.enrolled(new.key.hash).is_none())
             .collect();
         if !unenrolled.is_empty() {
-            warn_if_registered(&unenrolled, &baker);
             let mut enrollment = PendingEnrollment::new(machine, octez_node, baker, self.prompt)
                 .await?
                 .with_new_keys(unenrolled.iter().map(|new| new.key).collect());
@@ -170,7 +167,7 @@ impl Rotate {
 
         // Fail before asking any more questions if the keys could not be saved.
         self.unused_path()?;
-        offline_copy::warn_if_at_risk(&self.wallet, &machine.config()?.data_dir);
+        offline_copy::warn_if_on_own_disk(&self.wallet, &machine.config()?.data_dir);
         generate_keys()
     }
 
@@ -204,7 +201,8 @@ impl Rotate {
             .iter()
             .map(|new| format!("the {} key {}", new.name, new.key.hash));
         let summary = format!("\nThis enrolls {}.", join_with_and(names));
-        if !self.needs_confirmation {
+        // Nobody can have a copy of keys that we have just created.
+        if self.generate {
             output::paragraph(&summary);
             return Ok(());
         }
@@ -280,20 +278,6 @@ impl Rotate {
     }
 }
 
-/// A pending key has no attestations yet, so the preflight check can't tell who else has it.
-fn warn_if_registered(keys: &[&NewKey], baker: &Baker) {
-    for new in keys
-        .iter()
-        .filter(|new| baker.hashes().contains(&new.key.hash))
-    {
-        output::danger(&format!(
-            "{} is already registered. If another cluster or signer has it, you can be slashed \
-             once it is active. To add this machine to a cluster, run `quorate invite` there.",
-            new.key.hash
-        ));
-    }
-}
-
 fn generate_keys() -> Result<Vec<NewKey>> {
     let mut keys = Vec::new();
     for (name, role) in ROLES {
@@ -332,6 +316,14 @@ fn objection_to_key(
     }
     if is_active(key.hash, baker) && enrolled.is_none() {
         return Some("is already in use. To move it into Quorate, run `quorate key add`");
+    }
+    // A pending key has no attestations yet, so the preflight check can't tell who else has it.
+    if baker.hashes().contains(&key.hash) && enrolled.is_none() {
+        return Some(
+            "is already registered, so another cluster may have it. To add this machine to that \
+             cluster, run `quorate invite` there. If no signer has the key, enroll it with \
+             `quorate key add`",
+        );
     }
 
     if key.role == KeyRole::Companion && key.hash.curve() != Curve::Bls12_381 {

@@ -96,8 +96,6 @@ pub(super) async fn enroll(
     let rotate = Rotate {
         wallet,
         generate: !has_keys,
-        // The operator has chosen new keys, and nobody can have a copy of those.
-        needs_confirmation: has_keys,
         baker: Some(baker.address),
         octez_node: options.octez_node.clone(),
         password_file: options.sources.password_file.clone(),

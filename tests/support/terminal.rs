@@ -6,8 +6,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 
 use test_kit::wait_for_blocking;
+use tezos::sanitize::shell_quote;
 
-use crate::support::world::PATIENCE;
+use crate::support::world::{PATIENCE, World, quorate};
 
 /// Printed, with firewall rules, if adding nodes takes more than 20 seconds. That depends on how
 /// busy the machine is, so transcripts leave it out.
@@ -15,7 +16,7 @@ const SLOW_JOIN_HINT: &str =
     "This is taking longer than usual. If your nodes have firewalls, run on each:";
 
 /// A command that is running under script(1), with echo turned off.
-pub(super) struct Terminal {
+pub(crate) struct Terminal {
     script: Child,
     words: Receiver<String>,
     /// Placeholders such as `$BAKER`, and their values.
@@ -24,12 +25,23 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
+    /// Runs `quorate` with these arguments for one of the world's nodes.
+    pub(crate) fn on_node(world: &World, id: u64, arguments: &str) -> Self {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").env("SHELL", "/bin/sh");
+        let program = shell_quote(quorate());
+        let config = shell_quote(world.node(id).config());
+        let line = format!("{program} --config {config} {arguments}");
+        Self::open(shell, &line, Vec::new())
+    }
+
     /// `shell` is `sh -c` with its environment.
-    pub(super) fn open(
+    pub(crate) fn open(
         mut shell: Command,
         line: &str,
         placeholders: Vec<(&'static str, String)>,
     ) -> Self {
+        test_kit::need("script");
         // Background jobs ignore SIGINT. Reset it so that Ctrl-C works even if the tests run as
         // one.
         shell
@@ -59,7 +71,7 @@ impl Terminal {
     /// - `*` matches any single word.
     /// - `...` skips output until the next expected word.
     #[track_caller]
-    pub(super) fn play(mut self, transcript: &str) -> Self {
+    pub(crate) fn play(mut self, transcript: &str) -> Self {
         for part in expand(&self.placeholders, transcript).split('»') {
             let (shown, typed) = match part.split_once('«') {
                 Some((shown, typed)) => (shown, Some(typed)),
@@ -105,7 +117,7 @@ impl Terminal {
 
     /// Plays the rest of the transcript, and asserts that the command then exits with `code`.
     #[track_caller]
-    pub(super) fn exits_with(self, code: i32, transcript: &str) {
+    pub(crate) fn exits_with(self, code: i32, transcript: &str) {
         let mut terminal = self.play(transcript);
         if transcript.ends_with("...") {
             while let Ok(word) = terminal.words.recv_timeout(PATIENCE) {
@@ -123,11 +135,11 @@ impl Terminal {
     }
 
     /// Returns the PID of the command's parent process.
-    pub(super) fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.script.id()
     }
 
-    pub(super) fn press_ctrl_c(mut self) {
+    pub(crate) fn press_ctrl_c(mut self) {
         self.script.stdin.as_ref().unwrap().write_all(&[3]).unwrap();
         assert!(!self.wait().success());
     }
@@ -144,7 +156,7 @@ impl Terminal {
     }
 
     /// Returns the most recently printed join command, without the leading `quorate`.
-    pub(super) fn join_command(&self) -> String {
+    pub(crate) fn join_command(&self) -> String {
         let mut lines = self.seen.windows(3).map(|words| words.join(" "));
         lines.rfind(|line| line.starts_with("join ")).unwrap()
     }
@@ -201,7 +213,7 @@ fn is_progress(line: &str) -> bool {
 }
 
 /// Replaces each placeholder with its value, in order.
-pub(super) fn expand(placeholders: &[(&str, String)], text: &str) -> String {
+pub(crate) fn expand(placeholders: &[(&str, String)], text: &str) -> String {
     let mut text = text.to_owned();
     for (name, value) in placeholders {
         text = text.replace(name, value);
