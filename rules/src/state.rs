@@ -158,6 +158,18 @@ pub enum KeyRole {
     Companion,
 }
 
+impl KeyRole {
+    /// Returns the name that options and `keys.toml` use.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Baker => "baker",
+            Self::Consensus => "consensus",
+            Self::Companion => "companion",
+        }
+    }
+}
+
 /// How the cluster ensures that it releases only one signature for a message.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]

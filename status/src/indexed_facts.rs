@@ -73,13 +73,16 @@ impl<'a> IndexedFacts<'a> {
         self.has_key_list && key.is_on_monitored_chain()
     }
 
-    /// Returns the key's baker if this is its *main key*, under which its figures are shown. That is
-    /// the key that signs for it, if we have one.
+    /// Returns a baker's *main key*, under which its figures are shown. That is the key that signs for
+    /// it, if we have one.
+    pub(crate) fn main_key(&self, baker: PublicKeyHash) -> Option<PublicKeyHash> {
+        self.main_keys.get(&baker).map(|key| key.hash)
+    }
+
+    /// Returns the key's baker if this is its main key.
     pub(crate) fn baker_shown_under(&self, key: KeyView<'a>) -> Option<&'a BakerFacts> {
-        key.baker().filter(|baker| {
-            let main_key = self.main_keys.get(&baker.address());
-            main_key.is_some_and(|main_key| main_key.hash == key.hash)
-        })
+        key.baker()
+            .filter(|baker| self.main_key(baker.address()) == Some(key.hash))
     }
 
     /// Adds a baker's address to a text about it, unless the reader can't be in doubt.

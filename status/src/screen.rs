@@ -10,7 +10,7 @@ use rules::state::NodeStatus;
 use crate::overview::NodeRow;
 use crate::phrasing::{capitalize, duration};
 use crate::text::{Table, Text};
-use crate::{Code, NodeReport, Status, numbered_list};
+use crate::{Code, KeyCycleStats, NodeReport, Status, numbered_list};
 
 impl Status {
     /// Describes the cluster. The last line is always its fault tolerance.
@@ -31,7 +31,7 @@ impl Status {
             let keys = group
                 .keys
                 .iter()
-                .map(|key| format!("{}  {}", key.key, key.text));
+                .map(|key| format!("{}  {}{}", key.key, self.use_of(key), key.text));
             sections.push(group.heading.into_iter().chain(keys).collect());
         }
 
@@ -55,6 +55,15 @@ impl Status {
             numbered_list(&self.problems()),
             self.fault_tolerance_summary()
         )
+    }
+
+    /// Says what a key is for, which is only in doubt among several bakers.
+    fn use_of(&self, stats: &KeyCycleStats) -> String {
+        let Some(key) = self.key(stats.key).filter(|_| self.has_several_bakers()) else {
+            return String::new();
+        };
+        let state = (stats.state).map_or_default(|state| format!("{} ", state.name()));
+        format!("{state}{} key; ", key.policy.role.name())
     }
 
     /// Describes only this node, followed by any warnings.

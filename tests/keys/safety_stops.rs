@@ -56,7 +56,7 @@ async fn provisioning_neither_lifts_the_monitors_stop_nor_clears_its_alarm_r49()
 
 #[tokio::test]
 async fn enable_warns_about_another_signers_attestation_but_not_about_our_own() {
-    const WARNING: &str = "the chain shows that this key signed";
+    const WARNING: &str = "If that was another signer";
 
     let playbook = Playbook::start().await;
     playbook.succeeds(1, "key disable $KEY").await;

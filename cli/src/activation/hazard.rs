@@ -5,6 +5,7 @@ use std::fmt;
 use rules::names::Address;
 use status::Rival;
 use status::phrasing::duration;
+use tezos::PublicKeyHash;
 
 /// A reason why activating a key could lead to double signing.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -23,7 +24,7 @@ pub(crate) enum Hazard {
     /// The node at this address claims that this node's cluster has carried on without it.
     ReportedRemoved(Address),
     /// One of the latest blocks contains an attestation signed with the key.
-    RecentSignature { age_s: u64 },
+    RecentSignature { key: PublicKeyHash, age_s: u64 },
     /// No octez-node reports a current head.
     OctezNodeUnavailable(String),
     /// The octez-node doesn't serve the attestations in the latest blocks.
@@ -51,9 +52,9 @@ impl Hazard {
     pub(super) fn warning(&self) -> String {
         // The signature is expected during a migration, and may be this cluster's own if the key
         // was just disabled.
-        if let Self::RecentSignature { age_s } = self {
+        if let Self::RecentSignature { key, age_s } = self {
             return format!(
-                "the chain shows that this key signed {} ago. If that was another signer, it must \
+                "the chain shows that {key} signed {} ago. If that was another signer, it must \
                  stay off",
                 duration(*age_s)
             );
@@ -119,7 +120,7 @@ impl fmt::Display for Hazard {
                  Run `quorate check` here",
                 reporter.without_default_port()
             ),
-            Self::RecentSignature { age_s } => {
+            Self::RecentSignature { age_s, .. } => {
                 write!(
                     f,
                     "Another signer is using this key: it last signed {} ago.",

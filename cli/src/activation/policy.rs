@@ -139,7 +139,10 @@ mod tests {
                 [Warn, Refuse, Refuse],
             ),
             (
-                Hazard::RecentSignature { age_s: 6 },
+                Hazard::RecentSignature {
+                    key: NO_KEY.parse().unwrap(),
+                    age_s: 6,
+                },
                 [Warn, Refuse, Refuse],
                 [Warn, Refuse, Refuse],
             ),

@@ -117,16 +117,19 @@ pub(super) fn chain(
         let key = state.keys.get(hash);
         !key.is_some_and(|key| key.has_granted(chain, Kind::Attestation, **attested))
     });
-    let signature = foreign.map(|(_, attested)| attested).max().map(|attested| {
-        // The head contains the attestations for the level before it.
-        let levels_ago = head
-            .get()
-            .saturating_sub(attested.level.get())
-            .saturating_sub(1);
-        Hazard::RecentSignature {
-            age_s: u64::from(levels_ago).saturating_mul(BLOCK_TIME_S),
-        }
-    });
+    let signature = foreign
+        .max_by_key(|(_, attested)| **attested)
+        .map(|(&key, attested)| {
+            // The head contains the attestations for the level before it.
+            let levels_ago = head
+                .get()
+                .saturating_sub(attested.level.get())
+                .saturating_sub(1);
+            Hazard::RecentSignature {
+                key,
+                age_s: u64::from(levels_ago).saturating_mul(BLOCK_TIME_S),
+            }
+        });
     signature
         .into_iter()
         .chain(error.map(Hazard::BlocksUnreadable))

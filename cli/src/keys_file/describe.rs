@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use rules::command::{Edit, Enrollment};
-use rules::state::{Chains, KeyRole, Policy, SignatureMode};
+use rules::state::{Chains, Policy, SignatureMode};
 use tezos::PublicKey;
 
 /// Formats a policy, one setting per line.
@@ -98,11 +98,7 @@ pub(crate) fn public_key(key: &PublicKey) -> String {
 
 /// Returns the settings of a policy by the names that options and `keys.toml` use.
 fn settings(policy: &Policy) -> [(&'static str, String); 7] {
-    let role = match policy.role {
-        KeyRole::Baker => "baker",
-        KeyRole::Consensus => "consensus",
-        KeyRole::Companion => "companion",
-    };
+    let role = policy.role.name();
     let signatures = match policy.signatures {
         SignatureMode::Deterministic => "deterministic",
         SignatureMode::Recorded => "recorded",

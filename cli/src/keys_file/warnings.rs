@@ -24,7 +24,7 @@ pub fn caused_by<'a>(
     commands: impl IntoIterator<Item = &'a OperatorCommand>,
 ) -> Vec<String> {
     let current = plan::to_state(reports);
-    let before = warnings_for(reports, &current);
+    let before = BTreeSet::from_iter(warnings_for(reports, &current));
 
     let mut state = current.clone();
     for command in commands {
@@ -108,7 +108,7 @@ fn open_keys(keys: &[&EnrolledKey]) -> Option<String> {
     ))
 }
 
-/// Each warning is about one key and one client, so that disabling a key never causes a new one.
+/// Each warning names only one key, so that disabling a key never causes a new one.
 fn inconsistent_authorized_keys(reports: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
     // A key whose baker is unknown is probably the only baker's.
     let bakers: BTreeSet<_> = reports.keys.iter().filter_map(|key| key.delegate).collect();
@@ -131,11 +131,12 @@ fn inconsistent_authorized_keys(reports: &KeyReports, keys: &[&EnrolledKey]) -> 
     for keys in keys_by_baker.values() {
         let clients = keys.iter().flat_map(|(_, policy)| &policy.authorized_keys);
         let clients: BTreeMap<_, _> = clients.map(|client| (client.hash(), client)).collect();
-        for (key, client) in unaccepted(&Vec::from_iter(clients.into_values()), keys) {
+        let missing = unaccepted(&Vec::from_iter(clients.into_values()), keys);
+        for key in BTreeSet::from_iter(missing.into_iter().map(|(key, _)| key)) {
             warnings.push(format!(
-                "{key} does not accept {client}, although another key does. The keys of one baker \
-                 must not have different authorized keys, because Octez authenticates every request \
-                 with the first one in its wallet"
+                "{key} lacks an authorized key that another key accepts. The keys of one baker must \
+                 not have different authorized keys, because Octez authenticates every request with \
+                 the first one in its wallet"
             ));
         }
     }

@@ -48,7 +48,10 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         }
 
         reports.push(KeyReport {
-            delegate: enrolled.and_then(|key| Some(owners.of(hash, key)?.address())),
+            delegate: match enrolled {
+                Some(key) => owners.of(hash, key).map(status::BakerLink::address),
+                None => owners.registrant(hash),
+            },
             active_chains,
             public_key_hash: hash,
             public_key,

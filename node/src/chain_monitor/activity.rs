@@ -22,8 +22,8 @@ pub(super) struct KeyActivity {
     /// The last attested level, or the highest watermark of a key that has never attested. A baker
     /// that now only preattests therefore counts as quiet.
     pub(super) highest_level: Option<Level>,
-    /// Two figures from the key's tally.
     pub(super) attestations_today: u32,
+    /// The level around which all nodes went off, if they have done so recently.
     pub(super) outage_began: Option<Level>,
     pub(super) attestations: GrantHistory,
     pub(super) blocks: GrantHistory,

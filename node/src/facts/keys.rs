@@ -110,6 +110,9 @@ impl Sources<'_> {
             has_records: tally.is_some()
                 && linked.is_none_or(|link| self.tallies.bakers.contains_key(&link.address())),
             baker,
+            has_baker_left: linked
+                .and_then(|link| self.tallies.bakers.get(&link.address()))
+                .is_some_and(|baker| baker.has_left),
             is_presumed_retired: !has_delegate
                 && tally.is_some_and(|tally| self.is_presumed_retired(key, tally)),
             is_baker_ready: assignment.is_ready,

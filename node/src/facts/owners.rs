@@ -24,6 +24,11 @@ impl<'a> KeyOwners<'a> {
         }
     }
 
+    /// Returns the baker that has registered a key, which need not be enrolled.
+    pub(crate) fn registrant(&self, hash: PublicKeyHash) -> Option<PublicKeyHash> {
+        self.listed.get(&hash).copied()
+    }
+
     /// The leader links a key only with its next poll, and needs octez-node for that. A known
     /// registration, or the command that enrolled the key, can answer sooner.
     pub(crate) fn of(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<BakerLink> {

@@ -3,6 +3,8 @@
 //! A delegate registers its consensus and companion keys on the chain. Such a key is *pending*
 //! until the cycle in which it becomes active.
 
+use std::collections::BTreeMap;
+
 use rules::cost::Permission;
 use rules::state::{Chains, KeyRole, Policy};
 use tezos::message::is_known_protocol;
@@ -178,22 +180,30 @@ pub(super) fn deactivated(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     Some(problem.with_command(fix, register))
 }
 
-/// This is as serious as a pending key that isn't enrolled, which is what it probably hides.
-pub(super) fn unreadable_keys(key: KeyView<'_>) -> Option<Problem> {
-    let baker = key.delegate().filter(|_| key.enabled)?;
-    let error = baker.keys_error.as_ref()?;
+/// This is as serious as a pending key that isn't enrolled, which is what it probably hides. If several
+/// bakers have it, the fault is octez-node's, and alerts once.
+pub(super) fn unreadable_keys(keys: &[KeyView<'_>]) -> Option<Problem> {
+    let errors: BTreeMap<_, _> = keys
+        .iter()
+        .filter(|key| key.enabled)
+        .filter_map(|key| key.delegate())
+        .filter_map(|baker| Some((baker.address(), baker.keys_error.as_ref()?)))
+        .collect();
+    let (&baker, error) = errors.first_key_value()?;
 
-    let diagnosis = format!(
-        "Quorate cannot tell which keys your baker {} needs",
-        baker.address()
-    );
-    let problem = Problem::new(Code::NotWatched, Severity::Soon, diagnosis);
-    Some(
-        problem
+    let problem = |diagnosis: String| {
+        Problem::new(Code::NotWatched, Severity::Soon, diagnosis)
             .with_aspect("keys")
-            .with_delegate(baker.address())
-            .with_fix(format!("The last attempt failed: {error}.")),
-    )
+            .with_fix(format!("The last attempt failed: {error}."))
+    };
+    if errors.len() > 1 {
+        let count = errors.len();
+        return Some(problem(format!(
+            "Quorate cannot tell which keys {count} of your bakers need"
+        )));
+    }
+    let diagnosis = format!("Quorate cannot tell which keys your baker {baker} needs");
+    Some(problem(diagnosis).with_delegate(baker))
 }
 
 pub(super) fn unknown_protocol(facts: &Facts) -> Option<Problem> {
@@ -229,7 +239,8 @@ pub(super) fn cannot_vote(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
     let diagnosis = format!("Your baker {} cannot vote", key.hash);
     Some(
         Problem::new(Code::CannotVote, Severity::Little, diagnosis)
-            .with_command("To allow voting, run", command),
+            .with_command("To allow voting, run", command)
+            .with_delegate(key.hash),
     )
 }
 

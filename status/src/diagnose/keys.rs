@@ -115,7 +115,7 @@ fn diagnose_others(facts: &IndexedFacts<'_>, explained: &BTreeSet<PublicKeyHash>
             .copied()
             .flat_map(|key| losses::diagnose(facts, key)),
     );
-    problems.extend(keys.iter().copied().filter_map(delegate::unreadable_keys));
+    problems.extend(delegate::unreadable_keys(&keys));
     problems.extend(delegate::unknown_protocol(facts));
     problems.extend(
         keys.iter()
@@ -215,7 +215,7 @@ fn disabled_in_use(
     let was_used = key
         .last_signature_age_s()
         .is_some_and(|age_s| age_s < facts.minutes_to_seconds(60));
-    if !was_used || is_replaced(facts, key) {
+    if !was_used || key.has_baker_left || is_replaced(facts, key) {
         return None;
     }
     Some(disabled(key.hash, Severity::Later))

@@ -5,6 +5,7 @@
 
 use tezos::PublicKeyHash;
 
+use crate::indexed_facts::IndexedFacts;
 use crate::phrasing::{capitalize, duration};
 use crate::rivals::KEEP_ONE_CLUSTER;
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
     manual,
 };
 
-pub(super) fn diagnose(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
+pub(super) fn diagnose(facts: &IndexedFacts<'_>, key: KeyView<'_>) -> Option<Problem> {
     if let Some((proof, age_s)) = &key.other_signer {
         return Some(proof_problem(facts, key, proof, *age_s));
     }
@@ -29,7 +30,7 @@ pub(super) fn diagnose(facts: &Facts, key: KeyView<'_>) -> Option<Problem> {
         Problem::new(Code::Denounced, Severity::Stake, diagnosis)
             .with_fix("Find the other signer now, and switch it off.")
             .with_delegate(baker.address())
-            .with_key(key.hash),
+            .with_key(facts.main_key(baker.address()).unwrap_or(key.hash)),
     )
 }
 

@@ -51,6 +51,8 @@ pub struct KeyFacts {
     /// the chain means nothing.
     pub has_records: bool,
     pub baker: Option<BakerLink>,
+    /// Whether its baker is no longer watched, because no node has any of that baker's keys.
+    pub has_baker_left: bool,
     /// Whether the key last attested too long ago to find its delegate, and no known one uses it.
     pub is_presumed_retired: bool,
     /// Whether a baker host has reported that its baker can use this key.

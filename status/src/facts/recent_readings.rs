@@ -8,10 +8,14 @@ use super::BLOCK_TIME_S;
 const STILL_MISSING_PERCENT: u32 = 20;
 
 /// A lower rate counts too if it is *steady*, and would exhaust the allowance. It must show in this many
-/// of the recent readings, and exceed the few slots, or the 1%, that a healthy baker misses.
+/// of the recent readings, and in more than the few slots that any baker can miss.
 const STEADY_READINGS_MIN: usize = 3;
 const STEADY_SLOTS_MIN: u32 = 3;
-const STEADY_PERCENT_MIN: u32 = 3;
+
+/// A healthy baker misses up to 1% of its slots, which can look like this much for half an hour. Only half
+/// of a lower rate is therefore expected to last. If all of it lasts, that half still exceeds what is left
+/// of the allowance before the allowance runs out.
+const STRAY_PERCENT_MAX: u32 = 3;
 
 /// Half an hour on Mainnet.
 pub(super) const WINDOW_LEVELS: u64 = 30 * 60 / BLOCK_TIME_S;
@@ -100,10 +104,13 @@ impl RecentReadings {
             .max_by_key(|Reading(_, missed, _)| *missed)?;
         let Reading(levels, missed, due) = latest.minus(*self.kept.first()?).minus(worst);
 
-        let is_steady = self.missed_readings() >= STEADY_READINGS_MIN
-            && missed >= STEADY_SLOTS_MIN
-            && percent(missed, due)? >= STEADY_PERCENT_MIN;
-        scale(missed, length.saturating_sub(now).into(), levels.into()).filter(|_| is_steady)
+        if self.missed_readings() < STEADY_READINGS_MIN || missed < STEADY_SLOTS_MIN {
+            return None;
+        }
+
+        let expected = scale(missed, length.saturating_sub(now).into(), levels.into())?;
+        let may_be_stray = percent(missed, due)? < STRAY_PERCENT_MAX;
+        Some(if may_be_stray { expected / 2 } else { expected })
     }
 
     /// Returns whether a substantial share of the slots in about this many `levels` was missed.

@@ -65,6 +65,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         other_signer: None,
         has_records: true,
         baker: Some(BakerLink::Confirmed(hash(5000 + number))),
+        has_baker_left: false,
         is_presumed_retired: false,
         is_baker_ready: true,
     }

@@ -452,6 +452,25 @@ fn a_low_rate_of_misses_alerts_if_it_would_exhaust_the_allowance_r55() {
 }
 
 #[test]
+fn even_one_miss_in_forty_alerts_if_it_would_exhaust_the_allowance_r55() {
+    for (baker_size, dal_rate) in BAKER_SIZES.into_iter().zip(DAL_RATES).skip(1) {
+        let case = Case {
+            baker_size,
+            dal_rate,
+            fault: Fault::LateAttestations(0.025),
+        };
+        let in_time = rate("paged before the loss", case, |statuses, random| {
+            let outage = 7 * HOUR + 45 * MINUTE;
+            let outcome = play_after_outage(case, outage, statuses, random, |_| true);
+            outcome.used_percent(CYCLE - 2) < 100
+                || outcome.used_percent(outage + HOUR) >= 100
+                || outcome.urgent.iter().any(|at| *at > outage + HOUR)
+        });
+        assert!(in_time >= 0.9, "{case:?}: {in_time}");
+    }
+}
+
+#[test]
 fn stray_misses_and_a_restart_page_nobody_although_little_allowance_is_left_r55() {
     for (baker_size, dal_rate) in BAKER_SIZES.into_iter().zip(DAL_RATES) {
         let case = Case {

@@ -131,6 +131,35 @@ fn a_superseded_cluster_lists_the_competing_cluster_before_a_denunciation() {
 }
 
 #[test]
+fn a_denunciation_stays_with_the_active_key_after_a_rotation() {
+    let mut facts = facts("denounced");
+    let mut second = facts.enrolled.values().next().unwrap().clone();
+    second.hash = hash(2);
+    facts.enrolled.insert(second.hash, second);
+    // The retired key comes first in every list.
+    facts.enrolled.values_mut().next().unwrap().enabled = false;
+    let last = *facts.enrolled.keys().next_back().unwrap();
+
+    let problem = &Status::new(facts).problems()[0];
+    assert_eq!((problem.code, problem.key), (Code::Denounced, Some(last)));
+}
+
+#[test]
+fn an_unreadable_list_of_keys_alerts_once_for_all_bakers() {
+    let mut facts = facts("healthy");
+    for number in 1..=3 {
+        add_baker(&mut facts, number).keys_error = Some("unexpected response".to_owned());
+    }
+
+    let mut problems = Status::new(facts).problems();
+    problems.retain(|problem| problem.code == Code::NotWatched);
+    assert_eq!(
+        Vec::from_iter(problems.iter().map(|it| it.delegate)),
+        [None]
+    );
+}
+
+#[test]
 fn a_silent_baker_is_listed_before_an_unreachable_node() {
     let mut facts = facts("baker off for a moment");
     dead(&mut facts, 3);

@@ -172,6 +172,12 @@ async fn key_check_deletes_the_old_shares_of_a_disabled_key() {
 
     new.import(&world, &[3]).await;
     succeeds_with(&world, 1, &check, "deleted the old shares").await;
+
+    // Advice to repeat the command on the other nodes would never end.
+    let delete = ["key", "delete", new.hash(), "--yes"];
+    let (_, output) = world.run_command(1, &delete).await;
+    assert!(output.contains("the shares on n1, n2 and n3"), "{output}");
+    assert!(!output.contains("there too"), "{output}");
 }
 
 #[tokio::test]

@@ -273,7 +273,10 @@ async fn a_baker_leaves_without_an_urgent_problem_and_is_forgotten_with_its_last
         .succeeds(3, &format!("key delete {second} --yes"))
         .await;
     assert!(!output.contains("There is still"), "{output}");
-    bakery.status(2, |status| status.not_baking.is_none()).await;
+    let is_forgotten = |status: &Status| {
+        status.not_baking.is_none() && severities(status, Code::KeyDisabled).is_empty()
+    };
+    bakery.status(2, is_forgotten).await;
 }
 
 /// Neither key signs anything, so only the leader's tallies can tell that from an outage.

@@ -31,8 +31,15 @@ impl DeleteArgs {
         ));
         if !remains.holders.is_empty() {
             output::paragraph(&format!(
-                "There is still a copy or a share on {}. Run this command there too.",
+                "There is still a copy on {}. Run this command there too.",
                 join_with_and(&remains.holders)
+            ));
+        }
+        if !remains.share_holders.is_empty() {
+            output::paragraph(&format!(
+                "This command leaves the shares on {} alone. To remove them, delete the key's \
+                 `.share` files from each node's keystore, and run `quorate key reload` there.",
+                join_with_and(&remains.share_holders)
             ));
         }
         if !remains.silent.is_empty() {

@@ -29,7 +29,7 @@ impl KeyArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::commands) struct ChangeOptions {
-    /// Fail unless the key is still at generation N, as shown by `quorate key list`. This needs a single key
+    /// Fail unless the key is still at generation N, as shown by `quorate key list`
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// Skip the confirmation prompt

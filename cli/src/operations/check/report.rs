@@ -13,6 +13,9 @@ use crate::local::shell_command::NotInspected;
 use crate::ui::prompt::singular_or_plural;
 use crate::ui::{Screen, Style, Text};
 
+const FOREIGN_ADVICE: &str = "This concerns another baker in the cluster, so it doesn't fail this check. \
+     For advice, run `quorate status` on a node.";
+
 /// The results for one cluster.
 #[derive(Default)]
 pub(crate) struct Report {
@@ -120,16 +123,12 @@ impl Report {
     /// Lets the check pass despite the cluster's problems with other bakers.
     pub(super) fn excuse(&mut self, is_foreign: impl Fn(&Problem) -> bool) {
         for finding in &mut self.findings {
-            finding.is_foreign = is_foreign(&finding.problem);
-        }
-
-        // The cluster's headline follows its worst problem, and would call that baker ours.
-        if let Some(worst) = self.findings.first()
-            && worst.is_foreign
-            && worst.problem.is_warning_or_worse()
-        {
-            let title = "another baker in this cluster has a problem";
-            self.headline = Some(Headline::new(Outlook::Warning, title, ""));
+            if is_foreign(&finding.problem) {
+                finding.is_foreign = true;
+                // The cluster's advice is about that baker's host.
+                finding.problem.fix = FOREIGN_ADVICE.to_owned();
+                finding.problem.commands.clear();
+            }
         }
     }
 
@@ -158,6 +157,25 @@ impl Report {
                 "run `quorate status` on a node to see whether it is signing",
             )
         });
+
+        // The cluster's headline follows its worst problem, and would call that baker ours.
+        if let Some(worst) = self.findings.first()
+            && worst.is_foreign
+            && worst.problem.is_warning_or_worse()
+        {
+            headline = match self.findings.iter().find(|finding| finding.fails_check()) {
+                Some(own) => Headline::new(
+                    Outlook::Warning,
+                    "your baker needs your attention",
+                    &own.problem.diagnosis,
+                ),
+                None => Headline::new(
+                    Outlook::Warning,
+                    "another baker in this cluster has a problem",
+                    "",
+                ),
+            };
+        }
         if let Some(worst) = self.findings.iter().find(|finding| !finding.is_foreign) {
             headline.include(&worst.problem);
         }

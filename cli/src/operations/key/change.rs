@@ -254,7 +254,8 @@ impl KeyChange {
             }
             if !disabled.is_empty() {
                 failures.push(ExitError::failed(format!(
-                    "Quorate has only disabled {}. Start no other signer before this command succeeds.",
+                    "Quorate disabled only {}. Don't start another signer until this command prints \
+                     `done`.",
                     join_with_and(disabled)
                 )));
             }

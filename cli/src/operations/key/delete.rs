@@ -20,9 +20,12 @@ use crate::local::{AdminClient, with_node};
 use crate::ui::{Progress, Prompt};
 
 /// What is left of the deleted keys.
+#[derive(Default)]
 pub(crate) struct Remains {
-    /// The names of the other nodes that hold one of the keys, or a share of it.
+    /// The names of the other nodes that hold one of the keys.
     pub(crate) holders: Vec<String>,
+    /// The names of the nodes, including this one, that hold a share of one.
+    pub(crate) share_holders: Vec<String>,
     /// The names of the nodes that didn't say.
     pub(crate) silent: Vec<String>,
 }
@@ -70,21 +73,27 @@ async fn find_remains(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<Rema
     let retired = Vec::from_iter(keys.iter().copied().filter(|key| !enabled.contains(key)));
     let status = node.status().await?;
 
-    let mut remains = Remains {
-        holders: Vec::new(),
-        silent: Vec::new(),
-    };
+    let mut remains = Remains::default();
     if retired.is_empty() || status.me.is_none() {
         return Ok(remains);
     }
+
+    let shares = responding_nodes(node.shares().await?);
     for report in node.key_status(&retired).await? {
-        if Some(report.node) == status.me {
-            continue;
+        let name = status.node_name(report.node);
+        let shares_of = |key: &KeyStatus| shares.get(&report.node)?.holdings.get(&key.key);
+        let has_full_key = |key: &KeyStatus| match shares_of(key) {
+            Some(held) => held.has_whole_key,
+            None => key.is_held(),
+        };
+
+        if report.keys.iter().any(|key| shares_of(key).is_some()) {
+            remains.share_holders.push(name.clone());
         }
         if report.error.is_some() {
-            remains.silent.push(status.node_name(report.node));
-        } else if report.keys.iter().any(KeyStatus::is_held) {
-            remains.holders.push(status.node_name(report.node));
+            remains.silent.push(name);
+        } else if report.keys.iter().any(has_full_key) {
+            remains.holders.push(name);
         }
     }
     Ok(remains)

@@ -8,9 +8,11 @@ use tezos::PublicKeyHash;
 pub(super) fn with_bakers(keys: &[PublicKeyHash], reports: &KeyReports) -> String {
     let groups =
         keys.chunk_by(|first, second| reports.delegate(*first) == reports.delegate(*second));
+    // A manager key is its baker's address, so that goes without saying if it stands alone.
+    let is_obvious = |baker: &PublicKeyHash| keys == [*baker];
     join_with_and(groups.map(|keys| {
         let baker = keys.first().and_then(|key| reports.delegate(*key));
-        match baker.filter(|baker| keys != [*baker]) {
+        match baker.filter(|baker| !is_obvious(baker)) {
             Some(baker) => format!("{} (baker {baker})", join_with_and(keys)),
             None => join_with_and(keys),
         }

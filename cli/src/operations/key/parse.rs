@@ -123,7 +123,7 @@ pub(crate) fn pasted_value<T: FromStr<Err: Display>>(text: &str) -> Result<T, St
         return parse(candidates.first().copied().unwrap_or(text));
     };
     if values.next().is_some() {
-        return Err("found several keys; give one at a time".to_owned());
+        return Err("found several keys; give each as its own argument".to_owned());
     }
     Ok(value)
 }

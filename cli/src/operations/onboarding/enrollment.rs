@@ -229,7 +229,7 @@ impl<'a> PendingEnrollment<'a> {
         let progress = Progress::start(message);
 
         while let Some(signature) = self.preflight.signature_to_wait_for(&self.hashes()).await? {
-            if let Hazard::RecentSignature { age_s } = signature {
+            if let Hazard::RecentSignature { age_s, .. } = signature {
                 progress.update(
                     message,
                     QUIET_PERIOD.checked_sub(Duration::from_secs(age_s)),
