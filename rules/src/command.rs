@@ -21,11 +21,13 @@ use tezos::{
     Signature,
 };
 
-pub use crate::format::{AUTO_MODE_FORMAT, FORMAT, REDUNDANT_BAKERS_FORMAT};
+pub use crate::format::{
+    AUTO_MODE_FORMAT, FORMAT, INITIAL_FORMAT, REDUNDANT_BAKERS_FORMAT, WRITTEN_FORMAT,
+};
 pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 
-use crate::format::{INITIAL_FORMAT, LOST_CLUSTER_FORMAT};
+use crate::format::LOST_CLUSTER_FORMAT;
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 use crate::state::SignatureMode;

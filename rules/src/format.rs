@@ -1,7 +1,13 @@
-//! The version numbers of the log format. See [`crate::log_format`] for when each is activated.
+//! The version numbers of the log format.
 
 /// The newest log format that this version can read and apply.
 pub const FORMAT: u16 = 4;
+
+/// The format that this version raises every cluster to.
+///
+/// **Invariant:** the [oldest supported version](crate::names::Version::oldest_supported) reads it. A
+/// node shuts down at an entry that it can't read, so a newer one would prevent a rollback.
+pub const WRITTEN_FORMAT: u16 = 4;
 
 /// The first format that supports [`SignatureMode::Auto`](crate::state::SignatureMode::Auto).
 pub const AUTO_MODE_FORMAT: u16 = 4;

@@ -18,7 +18,6 @@ pub mod fencing;
 mod format;
 pub mod health;
 mod id;
-pub mod log_format;
 pub mod lost_cluster;
 pub mod member;
 pub mod mutant;

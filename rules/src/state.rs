@@ -36,7 +36,7 @@ pub const KEYS_MAX: usize = 1024;
 pub struct State {
     /// Every key that has ever been enrolled, including disabled keys.
     pub keys: BTreeMap<PublicKeyHash, EnrolledKey>,
-    /// The active [log format](crate::log_format). Entries in newer formats are refused.
+    /// The active [log format](crate::command::WRITTEN_FORMAT). Entries in newer formats are refused.
     ///
     /// Format 0 marks a state converted from pre-release build 5d0fd31. It accepts format 1
     /// entries, but applies that build's rate limit.

@@ -1,4 +1,4 @@
-//! The automatic signature mode, and the activation of the log formats that keys need.
+//! The automatic signature mode.
 
 use std::fs;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,10 +7,9 @@ use cli::dev::config::Plan;
 use node::admin::{KeyPolicyReport, WatermarkReport};
 use rules::state::SignatureMode;
 use test_kit::wait_for;
-use tezos::{Curve, Kind, PublicKey, SecretKey};
+use tezos::{Curve, PublicKey, SecretKey};
 
 use super::migrate::import_new_key;
-use crate::support::baker::Baker;
 use crate::support::new_node::NewNode;
 use crate::support::ops_port::wait_for_page;
 use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, plan};
@@ -92,53 +91,8 @@ async fn a_recovered_key_stays_automatic_r39() {
 }
 
 #[tokio::test]
-async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
-    let world = World::in_mode(&[Curve::Ed25519], "recorded").await;
-    let roster = wait_for_page(&world, 1, "/nodes", r#""log_format":3"#).await;
-    assert!(roster.contains(r#""active_log_format":1"#), "{roster}");
-
-    let [first, second] = Baker::authorized_pair(&world, Curve::Ed25519).await;
-    first.sign(Kind::Attestation, (1, 0), 0).await.signature();
-    let refusal = second
-        .sign(Kind::Preattestation, (1, 1), 1)
-        .await
-        .conflict();
-    assert!(refusal.contains("waits for baker"));
-    wait_for_page(&world, 1, "/nodes", r#""active_log_format":3"#).await;
-
-    enroll(&world, &import_new_key(&world, Curve::P256).await).await;
-    wait_for_page(&world, 1, "/nodes", r#""active_log_format":4"#).await;
-}
-
-#[tokio::test]
-async fn a_refused_command_activates_no_log_format_r36() {
-    let world = World::in_mode(&[Curve::Ed25519], "recorded").await;
-    let key = import_new_key(&world, Curve::P256).await.to_string();
-
-    let stale_enroll = [
-        "key",
-        "enroll",
-        &key,
-        "--any-chain-from=0",
-        "--generation=5",
-        "--yes",
-    ];
-    let (succeeded, output) = world.run_command(1, &stale_enroll).await;
-    assert!(!succeeded && output.contains("refused"), "{output}");
-    wait_for_page(&world, 1, "/nodes", r#""active_log_format":1"#).await;
-}
-
-#[tokio::test]
-async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36() {
-    let mut world = World::create(
-        Plan {
-            signatures: Some("recorded"),
-            settings: "times.operator_deadline_ms = 4000",
-            ..plan(&[Curve::Ed25519])
-        },
-        |_node| {},
-    )
-    .await;
+async fn every_feature_is_available_while_the_version_of_a_voter_is_unknown_r36() {
+    let mut world = World::in_mode(&[Curve::Ed25519], "recorded").await;
     let existing = world.key(Curve::Ed25519);
     let key = import_new_key(&world, Curve::P256).await;
 
@@ -155,7 +109,7 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
     enroll(&world, &key).await;
     assert_eq!(
         report(&world, &key).await.policy.signatures,
-        SignatureMode::Recorded
+        SignatureMode::Auto
     );
 
     let hash = key.hash().to_string();
@@ -166,17 +120,8 @@ async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36(
         )
     };
     let add_bakers = ["key", "edit", &hash, &authorize(), &authorize(), "--yes"];
-    let (succeeded, output) = world.run_command(1, &add_bakers).await;
-    assert!(
-        !succeeded && output.contains("n3 is unreachable"),
-        "{output}"
-    );
-    wait_for_page(&world, 1, "/nodes", r#""active_log_format":1"#).await;
-
-    world.start(3);
-    world.ready().await;
     world.quorate(1, &add_bakers).await;
-    wait_for_page(&world, 1, "/nodes", r#""active_log_format":3"#).await;
+    wait_for_page(&world, 1, "/nodes", r#""active_log_format":4"#).await;
 }
 
 #[tokio::test]

@@ -15,8 +15,6 @@ use crate::support::world::World;
 
 async fn start(signatures: &'static str) -> (World, [Baker; 2]) {
     let world = World::in_mode(&[Curve::Bls12_381], signatures).await;
-    let format = if signatures == "auto" { 4 } else { 3 };
-    wait_for_page(&world, 1, "/nodes", &format!(r#""log_format":{format}"#)).await;
     let bakers = Baker::authorized_pair(&world, Curve::Bls12_381).await;
     (world, bakers)
 }

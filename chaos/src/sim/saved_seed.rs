@@ -28,7 +28,7 @@ pub struct SavedSeed {
 }
 
 /// The schedule generator's version. Increase it when existing seeds produce different schedules.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 
 /// The first version in which every theme draws the signature mode.
 const DRAWN_MODE_VERSION: u32 = 3;

@@ -5,10 +5,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use raft_store::replica::CommitError;
 use rules::command::Refusal;
-use status::Facts;
 
 use super::types::ErrorBody;
-use crate::cluster::ProposeError;
 use crate::exit::ExitError;
 
 #[derive(Debug)]
@@ -32,17 +30,6 @@ impl ApiError {
 
     pub(super) fn no_cluster() -> Self {
         Self::conflict("this node is not in a cluster yet; run `quorate cluster bootstrap`")
-    }
-
-    pub(super) fn from_proposal(error: ProposeError, facts: &Facts) -> Self {
-        let text = match error {
-            ProposeError::Commit(error) => return error.into(),
-            ProposeError::Refused(refusal) => return refusal.into(),
-            ProposeError::Format { reason, .. } => {
-                format!("refused: {error}, but {}", reason.describe(facts))
-            }
-        };
-        Self::conflict(text)
     }
 }
 

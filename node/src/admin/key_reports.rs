@@ -17,9 +17,6 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         .into_iter()
         .map(|key| (key.hash(), key))
         .collect();
-    let auto_signatures_available = admin
-        .cluster
-        .supports_format(rules::command::AUTO_MODE_FORMAT);
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();
     let records = admin.records.records();
     let (tallies, records) = (records.tallies(), records.all());
@@ -68,7 +65,7 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
 
     KeyReports {
         keys: reports,
-        auto_signatures_available,
+        auto_signatures_available: true,
         bakers: admin.config.signer.bakers.clone(),
         signers: admin
             .config

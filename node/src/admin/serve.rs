@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -17,7 +16,7 @@ use raft_store::runtime::run_blocking;
 use raft_store::types::EntryId;
 use rules::NodeId;
 use rules::change::StopRecords;
-use rules::command::{AUTO_MODE_FORMAT, ApplyOutcome, OperatorCommand};
+use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
 use status::{Overview, Status};
 use tezos::PublicKeyHash;
@@ -34,9 +33,6 @@ use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::facts::{NodeNames, Roster};
 use crate::keys::PastFailures;
 use crate::peers::invitation::Invitation;
-
-/// How long a key listing waits for the first status message of each voter.
-const PEER_STATUS_WAIT: Duration = Duration::from_secs(1);
 
 /// Binds the socket and restricts it to the current user.
 ///
@@ -130,16 +126,8 @@ async fn check_files(State(admin): State<Arc<Admin>>) -> Json<bool> {
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
     // Catch up first, in case a key was just changed through another node. Without a quorum, a
     // stale list is better than none.
-    if let Some(replica) = admin.cluster.replica()
-        && admin.catch_up(admin.cluster.request_timeout()).await
-    {
-        // The default signature mode shouldn't depend on how soon after a bootstrap a key is
-        // enrolled.
-        admin
-            .cluster
-            .wait_for_format_support(replica, AUTO_MODE_FORMAT, after(PEER_STATUS_WAIT))
-            .await
-            .ok();
+    if admin.cluster.replica().is_some() {
+        admin.catch_up(admin.cluster.request_timeout()).await;
     }
 
     let mut reports = key_reports::collect(&admin);
@@ -239,8 +227,7 @@ async fn propose(
     let committed = admin
         .cluster
         .propose(command.clone(), admin.deadline())
-        .await
-        .map_err(|error| ApiError::from_proposal(error, &admin.observer.facts()))?;
+        .await?;
     tracing::info!(
         command = text,
         entry = %committed.entry,

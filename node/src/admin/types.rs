@@ -52,7 +52,7 @@ impl CommandContext {
 /// `GET /keys`: every key that is enrolled or loaded.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeyReports {
-    /// Whether every node is known to support the `auto` signature mode.
+    /// Always true, and only here for scripts that read it.
     #[serde(default)]
     pub auto_signatures_available: bool,
     /// The index of the last entry that this node has applied.
@@ -81,10 +81,9 @@ impl KeyReports {
     /// Returns the mode for a key whose operator names none. An enrolled key never enters or leaves
     /// the automatic mode by default.
     pub fn default_signature_mode(&self, key: PublicKeyHash) -> SignatureMode {
-        let is_automatic = match self.enrolled(key) {
-            Some(enrolled) => enrolled.policy.signatures == SignatureMode::Auto,
-            None => self.auto_signatures_available,
-        };
+        let is_automatic = self
+            .enrolled(key)
+            .is_none_or(|enrolled| enrolled.policy.signatures == SignatureMode::Auto);
         if is_automatic {
             SignatureMode::Auto
         } else {

@@ -27,7 +27,6 @@ use self::demand::Demand;
 use self::policy::{Decision, Reason, Situation};
 use super::failover::leader_watch::ElectionCause;
 use super::raft::node::RaftNode;
-use super::state::log_format::activate_pending_format;
 use super::view::latency::Latencies;
 use super::{Context, LeaderMonitor, View};
 use crate::peers::peer_table::Liveness;
@@ -50,7 +49,7 @@ const PASSING_FAULT_MAX: Duration = Duration::from_secs(10);
 /// The last transfer of leadership that this node started.
 ///
 /// Openraft cannot cancel a transfer: until the next election, this node neither proposes entries
-/// nor sends heartbeats. So [`run`] continues the transfer until then.
+/// nor sends heartbeats. So [`Leadership::review`] continues the transfer until then.
 #[derive(Clone, Copy, Debug)]
 struct Transfer {
     /// The term in which this node was the leader.
@@ -79,43 +78,6 @@ struct State {
     backoff: Backoff,
 }
 
-/// Applies the leadership policy on every heartbeat. Runs until it is aborted.
-pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
-    let monitor = &leadership.monitor;
-    let context = &leadership.context;
-    let mut tick = context.ticker.interval(context.times.heartbeat);
-    loop {
-        tick.tick().await;
-
-        // Openraft's fallback election timer must follow the same rules as our own campaigns.
-        let is_eligible = monitor.poll_eligibility(&raft_node);
-        let may_campaign = is_eligible && !monitor.awaits_election();
-        let raft_config = raft_node.raft.runtime_config();
-        // Setting this wakes openraft up, even if the value is the same.
-        if raft_config.is_elect_enabled() != may_campaign {
-            raft_config.elect(may_campaign);
-        }
-
-        if !context.view.borrow().is_leader {
-            leadership.end_tenure();
-            continue;
-        }
-
-        let is_transferring = leadership.continue_transfer(&raft_node).await;
-        if is_transferring {
-            continue;
-        }
-
-        match leadership.poll_policy() {
-            Some(Decision { to, reason }) => {
-                tracing::info!(to = to.0, "transferring leadership because {reason}");
-                leadership.start_transfer(&raft_node, to).await;
-            }
-            None => activate_pending_format(context, &raft_node.replica).await,
-        }
-    }
-}
-
 impl Leadership {
     pub(super) fn new(context: Arc<Context>, monitor: Arc<LeaderMonitor>) -> Self {
         let state = State {
@@ -132,6 +94,24 @@ impl Leadership {
             monitor,
             state: Mutex::new(state),
         }
+    }
+
+    /// Applies the policy, once per heartbeat. Returns whether this node leads, and isn't handing over.
+    pub(super) async fn review(&self, raft_node: &RaftNode) -> bool {
+        if !self.context.view.borrow().is_leader {
+            self.end_tenure();
+            return false;
+        }
+        if self.continue_transfer(raft_node).await {
+            return false;
+        }
+
+        let Some(Decision { to, reason }) = self.poll_policy() else {
+            return true;
+        };
+        tracing::info!(to = to.0, "transferring leadership because {reason}");
+        self.start_transfer(raft_node, to).await;
+        false
     }
 
     /// Records a consensus request that has passed the key's policy. Refused requests can't move
@@ -322,7 +302,7 @@ impl Leadership {
         }
     }
 
-    /// Asks a voter to take over. [`run`] does the rest.
+    /// Asks a voter to take over. [`Self::review`] does the rest.
     pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: NodeId) {
         let term = self.context.view.borrow().term;
         self.state.lock().transfer = Some(Transfer {

@@ -223,7 +223,6 @@ fn check_ready(
     catch_up_target: Option<LogId>,
 ) -> Result<(), String> {
     let view = context.view.borrow();
-    let format = raft_node.replica.state().format;
     let membership = metrics.membership_config.membership();
     // A new leader doesn't know what is committed until it has committed an entry in its own term.
     let catch_up_target = catch_up_target.filter(|id| id.leader_id.term == metrics.current_term);
@@ -235,14 +234,6 @@ fn check_ready(
         }
         if mutant::active(Mutant::NewNodeUnknown) && !is_new {
             continue;
-        }
-
-        // Check this first, because it explains why the node isn't catching up.
-        let hello = view.peers.get(id).and_then(|peer| peer.trusted_hello());
-        if hello.is_some_and(|hello| !hello.formats.contains(&format)) {
-            return Err(format!(
-                "node {id} cannot read log format {format}; upgrade it"
-            ));
         }
 
         // A voter that hasn't stored the latest membership rejects connections from the new nodes.
@@ -260,6 +251,7 @@ fn check_ready(
             return Err(format!("node {id} is still copying the log"));
         }
 
+        let hello = view.peers.get(id).and_then(|peer| peer.trusted_hello());
         let state = raft_node.replica.state();
         let same_state =
             hello.and_then(|hello| state.hash_at(hello.applied?)?.matches(hello.state?));

@@ -29,7 +29,7 @@ use super::raft::node::RaftNode;
 use super::view::progress;
 use super::{
     BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor,
-    Leadership, Rivals, Ticker, View, gossip, leadership, membership, rivals, view_loop,
+    Leadership, Rivals, Ticker, View, gossip, heartbeat, membership, rivals, view_loop,
 };
 use crate::config::{RTT_MAX, Snapshots, Times, plus_round_trips};
 use crate::exit::{Cause, Exit, ExitError};
@@ -246,8 +246,13 @@ impl Cluster {
             gossip::run(Arc::clone(&inner.gossip), Arc::clone(&raft_node)),
         );
         tasks.spawn(
-            "leadership",
-            leadership::run(Arc::clone(&inner.leadership), Arc::clone(&raft_node)),
+            "heartbeat",
+            heartbeat::run(
+                Arc::clone(&inner.context),
+                Arc::clone(&inner.leader_monitor),
+                Arc::clone(&inner.leadership),
+                Arc::clone(&raft_node),
+            ),
         );
         tasks.spawn(
             "election",

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use rules::command::REDUNDANT_BAKERS_FORMAT;
+use rules::command::WRITTEN_FORMAT;
 use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
@@ -30,11 +30,10 @@ pub struct Roster {
     pub https: bool,
     /// The timeout for a signing request.
     pub deadline_ms: u64,
-    /// The log format that a baker can rely on. Released clients require 3 before they connect a
-    /// second baker, so formats up to 3 count as soon as the cluster can activate them on demand.
+    /// The log format that a baker can rely on, which the cluster activates before its next command.
     pub log_format: u16,
     /// The log format in use.
-    pub active_log_format: Option<u16>,
+    pub active_log_format: u16,
     /// The enabled keys.
     pub keys: Vec<RosterKey>,
 }
@@ -184,16 +183,14 @@ impl Observer {
             .cluster
             .replica()
             .map_or(0, |replica| replica.state().format);
-        let on_demand = (active_log_format..=REDUNDANT_BAKERS_FORMAT)
-            .rfind(|format| self.cluster.supports_format(*format));
 
         Roster {
             cluster_id: facts.cluster_id.clone(),
             nodes,
             https: self.config.signer.tls.is_some(),
             deadline_ms: milliseconds(self.config.times.deadline),
-            log_format: on_demand.unwrap_or(active_log_format),
-            active_log_format: Some(active_log_format),
+            log_format: active_log_format.max(WRITTEN_FORMAT),
+            active_log_format,
             keys: facts
                 .enabled_keys()
                 .map(|key| RosterKey::new(&facts, key))

@@ -7,7 +7,7 @@
 //! At its own level and round, a *granted* watermark allows one message, and a
 //! [closed](rules::state::WatermarkState::Closed) one allows none.
 
-use rules::log_format::INITIAL_FORMAT;
+use rules::command::INITIAL_FORMAT;
 use rules::state::{EnrolledKey, HighWatermark, State, WatermarkState};
 use tezos::PublicKeyHash;
 

@@ -16,7 +16,6 @@ mod commands;
 mod first_levels;
 mod history;
 mod ids;
-mod log_format;
 mod lost_clusters;
 mod names;
 mod nodes;

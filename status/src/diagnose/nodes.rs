@@ -192,7 +192,6 @@ fn root_cause(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Pr
     }
 
     address_missing(node, severity)
-        .or_else(|| outdated_version(facts, node, severity))
         .or_else(|| not_replicating(facts, node, severity))
         .or_else(|| missing_keys(facts, node, severity))
 }
@@ -222,26 +221,6 @@ fn address_missing(node: &NodeReport, severity: Severity) -> Option<Problem> {
     );
     let fix = format!("{MISSING_ADDRESS_ADVICE}, run this on {name}");
     Some(Problem::new(Code::NewAddress, severity, diagnosis).with_command(fix, "quorate setup"))
-}
-
-/// Applies to joining nodes too, because such a node would wait forever to become a voter.
-fn outdated_version(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
-    let active_format = facts.log_format?;
-    let newest_readable = *node.formats.iter().max()?;
-    if newest_readable >= active_format {
-        return None;
-    }
-
-    Some(needs_upgrade(node, severity))
-}
-
-fn needs_upgrade(node: &NodeReport, severity: Severity) -> Problem {
-    let state = "is behind, and runs an older version that may be unable to read the log";
-    let fix = format!(
-        "{KEEP_RUNNING} Upgrade {} to the version that they run.",
-        node.name
-    );
-    node_problem(node, Code::NodeBehind, severity, state).with_fix(fix)
 }
 
 fn not_replicating(facts: &Facts, node: &NodeReport, severity: Severity) -> Option<Problem> {
@@ -280,18 +259,11 @@ fn not_replicating(facts: &Facts, node: &NodeReport, severity: Severity) -> Opti
         return None;
     }
 
-    Some(fallen_behind(facts, node, severity))
+    Some(fallen_behind(node, severity))
 }
 
-fn fallen_behind(facts: &Facts, node: &NodeReport, severity: Severity) -> Problem {
+fn fallen_behind(node: &NodeReport, severity: Severity) -> Problem {
     let name = &node.name;
-    let is_outdated = facts
-        .reachable_voters()
-        .any(|other| other.formats.iter().max() > node.formats.iter().max());
-    if is_outdated {
-        return needs_upgrade(node, severity);
-    }
-
     let state = "is reachable, but has fallen behind the leader";
     let fix = format!("{KEEP_RUNNING} If it does not catch up, read the log on {name}");
     node_problem(node, Code::NodeBehind, severity, state).with_command(fix, "journalctl -u quorate")

@@ -1,11 +1,11 @@
 //! Checks that messages point the operator at the right component.
 
 use rules::cost::{Cost, Permission};
-use rules::state::{KeyRole, NodeStatus};
+use rules::state::KeyRole;
 use status::{Status, numbered_list, page, voting_command};
 use tezos::OperationName;
 
-use crate::cluster::{hash, healthy, key};
+use crate::cluster::{hash, key};
 use crate::facts;
 
 fn first_problem(situation: &str) -> String {
@@ -28,19 +28,6 @@ fn an_octez_node_outage_warns_that_the_baker_may_be_affected() {
         text.contains("your baker") && !text.contains("Correct it"),
         "{text}"
     );
-}
-
-#[test]
-fn a_joining_node_that_cannot_read_the_log_must_be_upgraded() {
-    let mut facts = healthy(4);
-    let joining = &mut facts.nodes[3];
-    joining.status = NodeStatus::Joining;
-    joining.votes = false;
-    joining.formats = vec![1];
-    let advice = format!("Upgrade {}", joining.name);
-
-    let text = numbered_list(&Status::new(facts).problems());
-    assert!(text.contains(&advice), "{text}");
 }
 
 #[test]

@@ -94,6 +94,12 @@ struct Outcome {
 }
 
 impl Outcome {
+    /// A page takes five minutes of an urgent problem.
+    fn pages_after(&self, start: u32) -> bool {
+        let urgent = Vec::from_iter(self.urgent.iter().filter(|at| **at > start));
+        (urgent.array_windows()).any(|[first, .., last]: &[&u32; 6]| **last - **first == 5 * MINUTE)
+    }
+
     /// Returns the share of the allowance for attestations that was used at a level.
     fn used_percent(&self, at: u32) -> u32 {
         self.missed[usize::try_from(at).unwrap()].0 * 100 / self.allowed.0
@@ -440,11 +446,8 @@ fn a_low_rate_of_misses_alerts_if_it_would_exhaust_the_allowance_r55() {
                 let outage = 6 * HOUR + random.below(HOUR);
                 let outcome = play_after_outage(case, outage, statuses, random, |_| true);
 
-                // The outage's own alert is over by then, and a page takes five minutes.
-                let urgent = outcome.urgent.iter().filter(|at| **at > outage + HOUR);
-                let urgent = Vec::from_iter(urgent);
-                let pages = |minutes: &[&u32]| minutes[5] - minutes[0] == 5 * MINUTE;
-                outcome.used_percent(CYCLE - 2) < 100 || urgent.windows(6).any(pages)
+                // The outage's own alert is over by then.
+                outcome.used_percent(CYCLE - 2) < 100 || outcome.pages_after(outage + HOUR)
             });
             assert!(in_time >= 0.95, "{case:?}: {in_time}");
         }
@@ -452,19 +455,19 @@ fn a_low_rate_of_misses_alerts_if_it_would_exhaust_the_allowance_r55() {
 }
 
 #[test]
-fn even_one_miss_in_forty_alerts_if_it_would_exhaust_the_allowance_r55() {
+fn even_a_rate_near_that_of_stray_misses_alerts_if_it_would_exhaust_the_allowance_r55() {
     for (baker_size, dal_rate) in BAKER_SIZES.into_iter().zip(DAL_RATES).skip(1) {
         let case = Case {
             baker_size,
             dal_rate,
-            fault: Fault::LateAttestations(0.025),
+            fault: Fault::LateAttestations(0.012),
         };
         let in_time = rate("paged before the loss", case, |statuses, random| {
             let outage = 7 * HOUR + 45 * MINUTE;
             let outcome = play_after_outage(case, outage, statuses, random, |_| true);
             outcome.used_percent(CYCLE - 2) < 100
                 || outcome.used_percent(outage + HOUR) >= 100
-                || outcome.urgent.iter().any(|at| *at > outage + HOUR)
+                || outcome.pages_after(outage + HOUR)
         });
         assert!(in_time >= 0.9, "{case:?}: {in_time}");
     }

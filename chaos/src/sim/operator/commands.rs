@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Action, Event, OperatorReply};
-use node::cluster::{Cluster, OutstandingGrants, ProposeError};
+use node::cluster::{Cluster, OutstandingGrants};
 use raft_store::replica::{CommitError, Committed};
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tokio::time::sleep;
@@ -190,18 +190,12 @@ impl CommandSender {
         });
 
         match committed.await {
-            Some(
-                Ok(Committed {
-                    outcome: ApplyOutcome::Refused(refusal),
-                    ..
-                })
-                | Err(ProposeError::Refused(refusal)),
-            ) => Reply::Refused(refusal),
+            Some(Ok(Committed {
+                outcome: ApplyOutcome::Refused(refusal),
+                ..
+            })) => Reply::Refused(refusal),
             Some(Ok(committed)) => Reply::Committed(committed),
-            None
-            | Some(Err(
-                ProposeError::Format { .. } | ProposeError::Commit(CommitError::NotLeader { .. }),
-            )) => Reply::Missing,
+            None | Some(Err(CommitError::NotLeader { .. })) => Reply::Missing,
             Some(Err(_unknown)) => Reply::Unknown,
         }
     }

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use rules::command::REDUNDANT_BAKERS_FORMAT;
 use rules::state::KeyRole;
 use status::BLOCK_TIME_S;
 use tezos::{Level, PublicKeyHash};
@@ -55,7 +54,7 @@ pub(super) async fn check(
 
         let mut refusals = Vec::new();
         for client in &users {
-            if let Some(reason) = refusal(client, key, roster, record).await {
+            if let Some(reason) = refusal(client, key, record).await {
                 refusals.push((client, reason));
             }
         }
@@ -91,7 +90,6 @@ pub(super) async fn check(
 async fn refusal(
     client: &WalletClient<'_>,
     key: &RosterKey,
-    roster: &Roster,
     record: &ConnectionRecord,
 ) -> Option<String> {
     let is_newcomer = last_level(client, key).is_none();
@@ -106,13 +104,6 @@ async fn refusal(
         return Some(
             "A threshold key must have only one baker: with two, a single compromised node can \
              double sign."
-                .to_owned(),
-        );
-    }
-    if roster.log_format < REDUNDANT_BAKERS_FORMAT {
-        return Some(
-            "The cluster can't coordinate redundant bakers until all of its nodes are reachable. \
-             To see which one is missing, run `quorate status` on a node."
                 .to_owned(),
         );
     }

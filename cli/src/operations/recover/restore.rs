@@ -38,7 +38,7 @@ pub(super) async fn restore(
     let reports = node.keys().await?;
     let mut keys = old.recovered_keys(first_levels.clone())?;
     for key in &mut keys {
-        prepare_signature_mode(node, &reports, key).await?;
+        prepare_signature_mode(node, key).await?;
     }
 
     // These are committed with the first `LostCluster` command below.
@@ -103,17 +103,9 @@ pub(super) fn key_commands(keys: &[RecoveredKey], reports: &KeyReports) -> Vec<O
 }
 
 /// Adapts a key's signature mode to the new cluster, or fails if the mode is unsafe there.
-async fn prepare_signature_mode(
-    node: &AdminClient,
-    reports: &KeyReports,
-    key: &mut RecoveredKey,
-) -> Result<()> {
+async fn prepare_signature_mode(node: &AdminClient, key: &mut RecoveredKey) -> Result<()> {
     let enrollment = &mut key.enrollment;
     match enrollment.policy.signatures {
-        // A recovery must not wait for a voter to report its log formats.
-        SignatureMode::Auto if !reports.auto_signatures_available => {
-            enrollment.policy.signatures = SignatureMode::Recorded;
-        }
         // This mode is unsafe if a new node has the key in an HSM, whose signatures can vary.
         SignatureMode::Deterministic => {
             let hash = enrollment.public_key.hash();

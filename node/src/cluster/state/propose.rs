@@ -3,37 +3,21 @@
 
 use raft_store::replica::{CommitError, Committed};
 use rules::NodeId;
-use rules::command::{OperatorCommand, Refusal};
-use rules::log_format::needed_by_command;
+use rules::command::OperatorCommand;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::log_format::{FormatUnavailable, is_active, log_activation, predict_refusal};
+use super::log_format::{log_activation, pending_activation};
 use crate::cluster::Cluster;
 use crate::cluster::deadline::{after, time_left};
 use crate::cluster::forwarding::ForwardedAction;
 use crate::cluster::raft::node::RaftNode;
 use crate::peers::transport::CallError;
 
-/// Why an operator's command is not known to be committed.
-#[derive(Debug, thiserror::Error)]
-pub enum ProposeError {
-    /// The command wasn't proposed, because the log format that it needs can't be activated.
-    #[error("this change needs log format {format} on every node")]
-    Format {
-        format: u16,
-        reason: FormatUnavailable,
-    },
-    /// The command wasn't proposed, because it needs a new log format and the rules would refuse it
-    /// anyway.
-    #[error("{0}")]
-    Refused(Refusal),
-    /// The commit failed, or its outcome is unknown.
-    #[error(transparent)]
-    Commit(#[from] CommitError),
-}
-
 impl Cluster {
-    /// Commits an operator's command, after activating the log format that it needs.
+    /// Commits an operator's command, after raising the log format if the leader hasn't yet.
+    ///
+    /// **Invariant:** the format comes first, because the command that authorizes a second baker
+    /// records what the first one has already received.
     ///
     /// This also waits, up to `deadline`, for this node to apply the command, so that the
     /// operator's next request sees the result.
@@ -45,44 +29,14 @@ impl Cluster {
         &self,
         command: OperatorCommand,
         deadline: Instant,
-    ) -> Result<Committed, ProposeError> {
-        self.activate_format_for(&command, deadline).await?;
-        Ok(self.commit(command, deadline).await?)
-    }
-
-    /// Activates the log format that `command` needs.
-    ///
-    /// **Invariant:** the format comes first, because the command that authorizes a second baker
-    /// records what the first one has already received.
-    async fn activate_format_for(
-        &self,
-        command: &OperatorCommand,
-        deadline: Instant,
-    ) -> Result<(), ProposeError> {
-        // Until there is a leader, this node may not know the members.
+    ) -> Result<Committed, CommitError> {
         let (raft_node, _) = self.raft_node_and_leader(deadline).await?;
-        let replica = &raft_node.replica;
-        let format = needed_by_command(&replica.state(), command);
-        if is_active(replica, format) {
-            return Ok(());
+        if let Some(activation) = pending_activation(&raft_node.replica) {
+            let result = self.commit(activation, deadline).await;
+            log_activation(&result);
+            result?;
         }
-
-        self.wait_for_format_support(replica, format, deadline)
-            .await
-            .map_err(|reason| ProposeError::Format { format, reason })?;
-
-        // Activation rules out a downgrade, so don't do it for a command that would be refused.
-        self.catch_up(deadline).await?;
-        if let Some(refusal) = predict_refusal(&self.0.context, replica, command) {
-            return Err(ProposeError::Refused(refusal));
-        }
-
-        let result = self
-            .commit(OperatorCommand::Format { format }, deadline)
-            .await;
-        log_activation(format, &result);
-        result?;
-        Ok(())
+        self.commit(command, deadline).await
     }
 
     /// Commits a command through the current leader, following leader changes until `deadline`.
