@@ -34,7 +34,6 @@ pub struct AdmissionPermit<K: Ord + Copy> {
 pub struct AdmissionError {
     pub limit: usize,
     /// Whether this is the per-key limit rather than the total one.
-    #[serde(rename = "for_one")]
     pub is_per_key: bool,
 }
 

@@ -164,10 +164,7 @@ impl Observer {
             .and_then(|replica| replica.state().backup);
         let log_format = self.cluster.replica().map(|replica| replica.state().format);
         let threshold_keys = self.threshold_keys(&view);
-        let nodes: Vec<_> = members_and_joiners(&view)
-            .iter()
-            .map(|(id, member)| self.node_report(&view, *id, member))
-            .collect();
+        let nodes = self.nodes_in(&view);
         // A stuck node never hears of a new key, so its report isn't worth waiting for.
         let is_any_stuck = nodes
             .iter()
@@ -220,23 +217,17 @@ impl Observer {
         }
     }
 
-    /// Answers [`Facts::is_in_device`] without the facts about every other key.
-    pub(crate) fn is_in_device(&self, key: &PublicKeyHash) -> bool {
+    /// Returns [`Facts::nodes`], without the cost of the facts about every key.
+    pub(crate) fn nodes(&self) -> Vec<NodeReport> {
         let view = self.cluster.view().borrow().clone();
-        members_and_joiners(&view).into_keys().any(|id| {
-            self.capabilities_of(&view, id)
-                .device_keys
-                .contains_key(key)
-        })
+        self.nodes_in(&view)
     }
 
-    /// Answers [`Facts::node_name`] without the facts about every key.
-    pub(crate) fn node_name(&self, id: NodeId) -> String {
-        let view = self.cluster.view().borrow().clone();
-        match view.members.get(&id) {
-            Some(member) => self.node_report(&view, id, member).name,
-            None => format!("node {id}"),
-        }
+    fn nodes_in(&self, view: &View) -> Vec<NodeReport> {
+        members_and_joiners(view)
+            .iter()
+            .map(|(id, member)| self.node_report(view, *id, member))
+            .collect()
     }
 
     /// Returns whether a node has yet to report if it can use a key that was just enabled.

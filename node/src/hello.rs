@@ -57,13 +57,10 @@ pub(crate) enum Tag {
     Latency = 10,
     TrialKeys = 11,
     DeterministicKeys = 12,
+    // Tags 13 to 15 are retired.
     ChainAccess = 16,
     Tallies = 17,
 }
-
-/// Empty extensions that we send but don't read. Without them, version 0.12.0 would send us
-/// uncompressed hellos (13), and vaguer refusals with another HTTP status (14 and 15).
-const CAPABILITY_TAGS: [u8; 3] = [13, 14, 15];
 
 impl From<Tag> for u8 {
     #[expect(clippy::as_conversions, reason = "the enum is repr(u8)")]
@@ -113,7 +110,7 @@ impl Extensions {
     /// Returns the value for `Hello::raw_extensions`. An extension that can't be encoded is left
     /// out, so the hello is still sent.
     pub(crate) fn encode(&self) -> BTreeMap<u8, Vec<u8>> {
-        let mut encoded = BTreeMap::from(CAPABILITY_TAGS.map(|tag| (tag, Vec::new())));
+        let mut encoded = BTreeMap::new();
         let mut put = |tag: Tag, bytes: Option<Vec<u8>>| {
             if let Some(bytes) = bytes {
                 encoded.insert(tag.into(), bytes);
@@ -126,7 +123,6 @@ impl Extensions {
         if let Some(report) = &self.records {
             put(Tag::Records, serde_json::to_vec(report).ok());
         }
-        // This is sent even if it's empty, because version 0.12.0 takes its absence for full trust.
         put(Tag::TrustedBoots, codec::encode(&self.trusted_boots).ok());
         if !self.shares.is_empty() {
             put(Tag::Shares, codec::encode(&self.shares).ok());

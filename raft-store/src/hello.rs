@@ -71,7 +71,6 @@ pub struct Hello {
     /// The sender's time since the Unix epoch, for diagnostics only.
     pub clock: Duration,
     /// Tagged extensions. Receivers ignore unknown tags, which keeps different versions compatible.
-    #[serde(rename = "more")]
     pub raw_extensions: BTreeMap<u8, Vec<u8>>,
 }
 

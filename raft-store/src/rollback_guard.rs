@@ -41,7 +41,6 @@ pub struct RollbackGuard {
     /// Whether the guard has a mirror on a second volume, which must then be present at startup.
     pub mirrored: bool,
     /// The sequence number of the last durable write, if known.
-    #[serde(rename = "synced")]
     pub synced_sequence: Option<u64>,
 }
 

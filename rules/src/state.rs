@@ -140,7 +140,6 @@ pub struct EnrolledKey {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct BakerRecord {
     /// The latest level and round granted to this baker, for each message kind.
-    #[serde(rename = "given")]
     pub received: BTreeMap<Kind, LevelRound>,
     /// This baker's latest preattestation that was held back to wait for another baker.
     pub consent: Option<(LevelRound, Digest)>,

@@ -134,10 +134,7 @@ impl Facts {
 
     /// Returns the name of a node, or "node ID" if it isn't known.
     pub fn node_name(&self, id: NodeId) -> String {
-        match self.nodes.iter().find(|node| node.id == id) {
-            Some(node) if !node.name.is_empty() => node.name.clone(),
-            Some(_) | None => format!("node {id}"),
-        }
+        NodeReport::name_among(&self.nodes, id)
     }
 
     /// Returns each voter's name and host for a load balancer, which needs unique names. If any
@@ -192,7 +189,7 @@ impl Facts {
 
     /// Returns whether any node keeps this key in a hardware signer.
     pub fn is_in_device(&self, key: &PublicKeyHash) -> bool {
-        self.nodes.iter().any(|node| node.device_keys.contains(key))
+        NodeReport::any_has_in_device(&self.nodes, key)
     }
 
     pub(crate) fn local_node(&self) -> Option<&NodeReport> {

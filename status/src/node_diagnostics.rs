@@ -191,22 +191,19 @@ pub struct RejectionStats {
     pub in_a_row: u64,
     /// The levels of the most recent requests that could be decoded.
     pub levels: BTreeSet<Level>,
-    #[serde(default)]
     pub attribution: Attribution,
     /// What the request could have cost, if an authorized key tried to [spend](Cost::can_spend) and
     /// was refused.
     pub spending_attempt: Option<Cost>,
     /// The time since the first of the requests that `in_a_row` counts.
-    #[serde(default)]
     pub streak_age_s: u64,
 }
 
 /// Who sent a rejected request, from the most to the least credible.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Attribution {
     /// A client that the policy accepts: an authorized key, or anyone if authentication is off.
-    #[default]
     Accepted,
     /// An unauthenticated sender at an address that has received consensus signatures.
     UnverifiedBakerHost,

@@ -22,7 +22,8 @@ pub struct Overview {
     pub problems: Vec<Problem>,
     /// Whether nodes are still reporting in, so that the status may soon improve.
     pub settling: bool,
-    /// Whether the node is cut off, behind, starting or stopping, so that its peers know better.
+    /// Whether the node is cut off, behind, starting or stopping, so that its peers know better. Versions
+    /// before 0.13.0 may omit this.
     #[serde(default)]
     pub is_partial: bool,
     pub(crate) keys: Vec<KeyRow>,

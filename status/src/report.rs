@@ -25,6 +25,9 @@ const SIMILAR_PROBLEMS_MAX: usize = 4;
 const REJECTED_REQUESTS_MAX: usize = 10;
 
 /// The status of a cluster, as one node sees it.
+///
+/// Versions before 0.13.0 omit some fields, here and in the nested types. Their defaults claim nothing, and
+/// let a command report that the local node still runs such a version.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Status {
@@ -250,10 +253,8 @@ fn collapse_similar(sorted: &[Problem]) -> Vec<Problem> {
 pub struct KeyCycleStats {
     pub key: PublicKeyHash,
     /// The address of the key's baker, if it is known.
-    #[serde(default)]
     pub delegate: Option<PublicKeyHash>,
     /// What that baker uses the key for, if the chain shows it.
-    #[serde(default)]
     pub state: Option<KeyState>,
     /// A one-line summary.
     pub text: String,

@@ -1,7 +1,7 @@
 //! Renders `haproxy.cfg`, and recognizes one that any version has rendered.
 //!
 //! The operator's *additions* come from a separate file. We copy them to the end of `haproxy.cfg`,
-//! because existing units and earlier versions load only that one file.
+//! so that HAProxy loads one file, which is validated and replaced as a whole.
 //!
 //! **Invariant:** a file counts as generated only if we can render it again byte for byte, apart from
 //! its title. Replacing it therefore never loses an edit.

@@ -119,7 +119,7 @@ async fn check_settings(admin: &Admin, command: &OperatorCommand) -> Result<(), 
     if let Some(key) = key_status::key_set_to_deterministic(command) {
         let statuses = key_status::query_all_nodes(admin, &[key]).await;
         key_status::check_deterministic_keystores(key, &statuses, |id| {
-            admin.observer.facts().node_name(id)
+            status::NodeReport::name_among(&admin.observer.nodes(), id)
         })?;
     }
     Ok(())

@@ -94,7 +94,7 @@ impl Admin {
 
         // A key that has moved to a hardware signer is never sent, even if its key file still
         // exists.
-        if self.observer.is_in_device(&key) {
+        if NodeReport::any_has_in_device(&self.observer.nodes(), &key) {
             return Ok(Err(if recipient.device_keys.contains(&key) {
                 error
             } else {
@@ -185,7 +185,7 @@ impl KeyReceiver for Admin {
                 .map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
                 // A node chooses its own name, so also record its authenticated ID.
-                let sender = self.observer.node_name(from);
+                let sender = NodeReport::name_among(&self.observer.nodes(), from);
                 tracing::warn!(
                     from = from.0,
                     "received the secret key of {key} from {sender}"

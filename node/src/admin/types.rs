@@ -50,6 +50,9 @@ impl CommandContext {
 }
 
 /// `GET /keys`: every key that is enrolled or loaded.
+///
+/// Versions before 0.13.0 omit some fields, here and in each key. Their defaults claim nothing, and let a
+/// command disable a key while the local node still runs such a version.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeyReports {
     /// Always true, and only here for scripts that read it.
@@ -156,7 +159,6 @@ pub struct KeyReport {
     /// Whether this node has the secret key, or a share of it.
     pub loaded: bool,
     /// This node's share, if this is a threshold key.
-    #[serde(default)]
     pub shared: Option<HeldShares>,
     /// The authorized keys that can request partial signatures from this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -165,7 +167,6 @@ pub struct KeyReport {
     #[serde(default)]
     pub active_chains: BTreeSet<ChainId>,
     /// The address of the key's baker, if the key is enrolled and that is known.
-    #[serde(default)]
     pub delegate: Option<PublicKeyHash>,
     /// The policy; `None` if the key is not enrolled.
     pub enrolled: Option<KeyPolicyReport>,

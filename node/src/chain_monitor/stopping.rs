@@ -115,8 +115,7 @@ impl ChainMonitor {
         }
     }
 
-    /// Completes the stops whose level is still open, because their leader failed or ran an earlier
-    /// version. Runs until aborted.
+    /// Completes the stops whose level is still open, because their leader failed. Runs until aborted.
     pub(crate) async fn complete_stops(self, cluster: Cluster, times: Times) {
         let mut ticks = cluster.ticker().interval(times.witness_interval);
         loop {

@@ -38,13 +38,10 @@ pub(super) enum ForwardedAction {
     Propose(OperatorCommand),
     /// Confirm leadership with a quorum, then report the last applied index. Returns
     /// `Result<Option<u64>, CommitError>`.
-    #[serde(rename = "Confirm")]
     ReadBarrier,
     /// Handle one step of a key transfer. Returns `Result<Receipt, String>`.
-    #[serde(rename = "Receive")]
     ReceiveKey(PublicKeyHash, Delivery),
     /// Create partial signatures. Returns `Result<PartialsBySplit, String>`.
-    #[serde(rename = "Parts")]
     SignPartial(PartialSignRequest),
     /// Report key shares. Returns `NodeShares`.
     Shares { delete_old: bool },

@@ -15,7 +15,6 @@ pub struct HostReport {
     /// caller's IP address.
     pub signed_s: BTreeMap<PublicKeyHash, u64>,
     /// The keys that can sign `update_consensus_key`, which only a key rotation should need.
-    #[serde(default)]
     pub can_register_keys: BTreeSet<PublicKeyHash>,
 }
 

@@ -72,7 +72,6 @@ pub struct RosterKey {
     /// Whether it signs for `octez-client sign message`.
     pub signs_text: bool,
     /// Whether its policy rules out attestations, as for a payout key.
-    #[serde(default)]
     pub never_attests: bool,
     /// Whether its delegate has no rights in this cycle.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

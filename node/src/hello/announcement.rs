@@ -40,11 +40,9 @@ pub struct Announcement {
     /// The members, with their current addresses.
     pub members: BTreeMap<NodeId, Member>,
     /// The voters that the sender can reach, including itself. Empty unless they form a quorum.
-    #[serde(rename = "majority")]
     pub reachable_quorum: BTreeSet<Fingerprint>,
     /// Empty unless the sender has been fenced. It then lists the sender and the members that have
     /// reported being fenced too, and the claims cover all of them.
-    #[serde(rename = "stopped")]
     pub fenced_nodes: BTreeSet<Fingerprint>,
     /// The fencing orders that the sender knows, by the ID of the cluster to be fenced.
     pub orders: BTreeMap<ClusterId, FencingSignatures>,
@@ -59,15 +57,12 @@ pub struct Claim {
     pub chain: Option<ChainId>,
     pub enabled: bool,
     /// The lowest level that the key is allowed to sign.
-    #[serde(rename = "first")]
     pub first_level: Level,
     /// The level of the key's highest watermark.
-    #[serde(rename = "highest")]
     pub highest_level: Option<Level>,
     /// Whether the key has yet to sign at or above its first level.
     pub is_new: bool,
     /// The key's latest signature, as proof of the claim.
-    #[serde(rename = "last")]
     pub last_signed: Option<LastSigned>,
 }
 

@@ -25,8 +25,7 @@ const FILE_BYTES_MAX: usize = 4_096;
 
 const EXTENSION: &str = "sealed";
 
-/// The original format, which implies AES-GCM. We still write it whenever possible, so that older
-/// versions can read the file.
+/// Has no `mechanism` field, and implies AES-GCM.
 const FORMAT_AES: u32 = 1;
 
 /// Adds the `mechanism` field.

@@ -30,7 +30,7 @@ const REQUEST_CODES: [(RequestKind, u8); 8] = [
     (RequestKind::Forward, 3),
     (RequestKind::Join, 4),
     (RequestKind::Watch, 5),
-    // Code 6 is retired. Version 0.12.0 still sends it beside an announcement, whose reply it uses.
+    // Code 6 is retired.
     (RequestKind::Announcement, 7),
     (RequestKind::HelloDelta, 8),
 ];

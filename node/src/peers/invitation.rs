@@ -171,25 +171,20 @@ pub struct JoinResponse {
     /// Whether the operator has confirmed the joining nodes.
     pub is_confirmed: bool,
     /// Whether the joining node takes the place of a voting-only node.
-    #[serde(default)]
     pub replaces_voting_only: bool,
     /// The `octez_node` setting to adopt, which may contain a secret.
     pub octez_node: Option<OctezNode>,
     /// The other settings to adopt.
     pub inherited: EqualSettings,
     /// Whether a test ping would resolve an alert.
-    #[serde(default)]
     pub has_outage: bool,
     /// The [fingerprints](crate::config::Fingerprints) of the inviting node's settings.
-    #[serde(default)]
     pub settings: BTreeMap<String, String>,
     /// Whether the inviting node keeps its keys in an HSM.
     pub has_hsm: bool,
     /// Whether the inviting node holds shares of threshold keys, which it never sends.
-    #[serde(default)]
     pub has_shares: bool,
     /// The keys held by hardware signers, excluding disabled keys.
-    #[serde(default)]
     pub device_keys: BTreeSet<PublicKeyHash>,
 }
 

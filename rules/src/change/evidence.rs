@@ -30,13 +30,11 @@ pub struct ChainView {
     /// How far the chain has advanced.
     pub head: Head,
     /// Whether the [last blocks](super::RECENT_LEVELS) below a current head were searched.
-    #[serde(default)]
     pub has_recent_blocks: bool,
     /// Each key's last attestation in the blocks that were searched. It may be this cluster's own.
     pub attested: BTreeMap<PublicKeyHash, LevelRound>,
     /// For each key in a [handover](super::handover), the last level that its other signer is known
     /// to have attested.
-    #[serde(default)]
     pub handed_over: BTreeMap<PublicKeyHash, Level>,
 }
 

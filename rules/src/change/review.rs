@@ -23,7 +23,6 @@ pub struct Intent {
     /// safety stop.
     pub is_from_keys_file: bool,
     /// Whether the command is part of a recovery.
-    #[serde(default)]
     pub is_recovery: bool,
 }
 

@@ -13,6 +13,8 @@ use tezos::PublicKeyHash;
 use crate::{Fault, NodeDiagnostics};
 
 /// A member of the cluster, as `--json` prints it.
+/// The defaults are for versions before 0.13.0, as in
+/// [`Status`](crate::Status).
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct NodeReport {
     pub id: NodeId,
@@ -54,7 +56,6 @@ pub struct NodeReport {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub role_undecided: bool,
     /// The time since the node last passed `quorate drill`.
-    #[serde(default)]
     pub drill_age_s: Option<u64>,
     /// Whether the node's most recent drill failed.
     #[serde(default)]
@@ -73,6 +74,19 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// Returns the name of one of `nodes`, or "node ID" if it isn't known.
+    pub fn name_among(nodes: &[Self], id: NodeId) -> String {
+        match nodes.iter().find(|node| node.id == id) {
+            Some(node) if !node.name.is_empty() => node.name.clone(),
+            Some(_) | None => format!("node {id}"),
+        }
+    }
+
+    /// Returns whether any of `nodes` keeps this key in a hardware signer.
+    pub fn any_has_in_device(nodes: &[Self], key: &PublicKeyHash) -> bool {
+        nodes.iter().any(|node| node.device_keys.contains(key))
+    }
+
     /// Returns whether its signer API listens only on loopback. Until the node has said so, that is
     /// plausible only if its peers reach it there too.
     pub fn is_loopback_only(&self) -> bool {

@@ -19,17 +19,15 @@ pub(crate) struct KeyRow {
     pub(crate) hash: PublicKeyHash,
     pub(crate) role: String,
     /// What its baker uses it for, unless that goes without saying.
-    #[serde(default)]
     pub(crate) state: Option<KeyState>,
     /// The delegate that the key signs for, unless that is the key itself, or is named above it.
     pub(crate) delegate: Option<PublicKeyHash>,
     /// Set on the first key of each baker, if there are several.
-    #[serde(default)]
     pub(crate) heading: Option<String>,
     pub(crate) summary: String,
     /// Whether the cycle's rewards are safe.
-    #[serde(default)]
     pub(crate) allowance: Option<String>,
+    /// Versions before 0.13.0 may omit this.
     #[serde(default)]
     pub(crate) has_lost_rewards: bool,
     pub(crate) needs_attention: bool,

@@ -274,8 +274,8 @@ impl Cluster<'_> {
     fn most_serious_signer(&self, detected_signers: &[DetectedSigner<'_>]) -> Option<Finding> {
         let findings = detected_signers.iter().filter_map(|detected| {
             let mut finding = signers::finding(detected)?;
-            // On a packaged node, every release has failed the check while a signer with unknown
-            // keys is running.
+            // A packaged node has its machine to itself, so a running signer fails the check there,
+            // even if its keys are unknown.
             let is_running = detected
                 .program()
                 .is_some_and(|signer| signer.pid.is_some());

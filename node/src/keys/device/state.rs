@@ -45,7 +45,6 @@ pub struct FailedAttempt {
     pub entry: u64,
     /// A hash of the key and the message.
     pub message: Digest,
-    #[serde(rename = "answer")]
     pub outcome: AttemptOutcome,
 }
 
@@ -57,7 +56,6 @@ pub enum AttemptOutcome {
     /// The device may still respond.
     Pending,
     /// The signature arrived late and is cached.
-    #[serde(rename = "Kept")]
     Cached,
 }
 

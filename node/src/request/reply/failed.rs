@@ -57,7 +57,6 @@ pub enum Failed {
         reason: String,
         /// Whether a retry may succeed soon, because the leader's HSM is restarting or a node that
         /// can sign is about to take over.
-        #[serde(rename = "soon")]
         is_transient: bool,
     },
     /// The number of requests in progress is at its limit.
