@@ -55,6 +55,7 @@ services:
     networks: { default: { ipv4_address: 10.73.0.13 } }
 
   haproxy:
+    # The version in Debian 12, which the tests run.
     image: docker.io/library/haproxy:2.6
     command:
       - sh
@@ -64,6 +65,7 @@ services:
     volumes: ["./haproxy.cfg:/haproxy.cfg:ro"]
 
   prometheus:
+    # The version in Debian 12, which the tests run.
     image: docker.io/prom/prometheus:v2.42.0
     ports: ["127.0.0.1:9090:9090"]
     volumes: ["./quorate.rules.yaml:/etc/prometheus/quorate.rules.yaml:ro"]

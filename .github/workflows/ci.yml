@@ -34,15 +34,20 @@ jobs:
         with:
           go-version: "1.27"
           cache: false
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version-file: .python-version
       - run: make ci
 
-  # The README promises every later version of Rust, so this follows it with the newest.
-  newest-rust:
+  # The README promises every later version of Rust, so this follows it with the newest, and with GCC 16.
+  newest-compilers:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
       RUSTUP_TOOLCHAIN: stable
+      CC: gcc-16
+      CXX: g++-16
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -52,6 +57,7 @@ jobs:
         with:
           node-version-file: tests/taquito/package.json
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: sudo add-apt-repository --yes ppa:ubuntu-toolchain-r/test && sudo apt-get install --yes g++-16
       - run: make demo test
 
   # A new advisory has nothing to do with a pull request, so it doesn't block one.

@@ -20,7 +20,7 @@ pub(crate) const COLLECTION_TIME: Duration = Duration::from_secs(5);
 pub(crate) const LAN_BUDGET: Duration = Duration::from_secs(4);
 
 /// Octez never gives up on a request. A benchmark waits this long, to show how late a level was.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Octez retries only after this status, and waits one step longer each time.
 pub(crate) const BAD_GATEWAY: u16 = 502;

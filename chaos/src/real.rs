@@ -299,8 +299,8 @@ mod tests {
     #[test]
     fn a_duration_needs_a_number_and_a_unit() {
         assert_eq!(parse_duration("90s"), Ok(Duration::from_secs(90)));
-        assert_eq!(parse_duration("20m"), Ok(Duration::from_secs(1_200)));
-        assert_eq!(parse_duration("8h"), Ok(Duration::from_secs(28_800)));
+        assert_eq!(parse_duration("20m"), Ok(Duration::from_mins(20)));
+        assert_eq!(parse_duration("8h"), Ok(Duration::from_hours(8)));
 
         for invalid in ["", "s", "90", "1d", "-1s", "99999999999999999999h"] {
             assert!(parse_duration(invalid).is_err(), "{invalid}");

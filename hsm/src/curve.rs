@@ -117,11 +117,9 @@ pub(crate) fn signature(curve: Curve, value: &[u8]) -> Result<Signature, HsmErro
     let raw = match (curve, value.len()) {
         (_, RAW_SIGNATURE_BYTES) | (Curve::Ed25519 | Curve::Bls12_381, _) => value.to_vec(),
         (Curve::P256, _) => p256::ecdsa::Signature::from_der(value)
-            .map(|signature| signature.to_bytes().to_vec())
-            .unwrap_or_default(),
+            .map_or_default(|signature| signature.to_bytes().to_vec()),
         (Curve::Secp256k1, _) => k256::ecdsa::Signature::from_der(value)
-            .map(|signature| signature.to_bytes().to_vec())
-            .unwrap_or_default(),
+            .map_or_default(|signature| signature.to_bytes().to_vec()),
     };
 
     let signature = Signature::from_raw(curve, &raw).map_err(|_invalid| {

@@ -94,12 +94,12 @@ impl Uri {
             ("module-path", Query) => self.module = Some(PathBuf::from(text()?)),
             ("pin-source", Query) => {
                 let source = text()?;
-                let path = source.strip_prefix("file:").unwrap_or(&source);
+                let path = source.trim_prefix("file:");
                 // In RFC 7512, `|` introduces a program to run for the PIN.
                 if path.starts_with('|') {
                     return Err(error("a file"));
                 }
-                let path = path.strip_prefix("//").unwrap_or(path);
+                let path = path.trim_prefix("//");
                 self.pin_file = Some(PathBuf::from(path));
             }
             ("pin-value", _) => {

@@ -344,7 +344,7 @@ impl Observer {
             formats: if is_self {
                 (1..=rules::command::FORMAT).collect()
             } else {
-                hello.map(|hello| hello.formats.clone()).unwrap_or_default()
+                hello.map_or_default(|hello| hello.formats.clone())
             },
             facts,
         }

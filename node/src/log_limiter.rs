@@ -13,7 +13,7 @@ pub(crate) struct LogLimiter {
 }
 
 impl LogLimiter {
-    const WINDOW: Duration = Duration::from_secs(60);
+    const WINDOW: Duration = Duration::from_mins(1);
 
     pub(crate) fn per_minute(lines_max: usize) -> Self {
         Self {

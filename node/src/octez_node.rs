@@ -287,8 +287,7 @@ impl OctezNode {
     /// Returns the URL's origin, for messages. The rest might contain a password or an API key.
     pub fn name(&self) -> String {
         reqwest::Url::parse(&self.node.to_string())
-            .map(|url| url.origin().ascii_serialization())
-            .unwrap_or_default()
+            .map_or_default(|url| url.origin().ascii_serialization())
     }
 
     fn is_https(&self) -> bool {
@@ -423,7 +422,7 @@ mod tests {
 
     #[test]
     fn a_head_slightly_ahead_of_the_clock_counts_as_new() {
-        let ahead = now().checked_add(Duration::from_secs(60)).unwrap();
+        let ahead = now().checked_add(Duration::from_mins(1)).unwrap();
         assert_eq!(check_head_from(ahead).unwrap(), Duration::ZERO);
     }
 

@@ -154,7 +154,7 @@ impl AuditedWatermark {
             chain,
             kind,
             level_round,
-            digest: digest.map(|digest| digest.to_string()).unwrap_or_default(),
+            digest: digest.map_or_default(|digest| digest.to_string()),
         }
     }
 

@@ -36,7 +36,7 @@ impl FromStr for Fingerprint {
     type Err = ParseFingerprintError;
 
     fn from_str(text: &str) -> Result<Self, ParseFingerprintError> {
-        let digits = text.strip_prefix("sha256:").unwrap_or(text);
+        let digits = text.trim_prefix("sha256:");
         let mut bytes = [0; 32];
         match hex::decode_to_slice(digits, &mut bytes) {
             Ok(()) => Ok(Self(bytes)),

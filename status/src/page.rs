@@ -7,7 +7,7 @@ mod keys;
 mod markup;
 mod nodes;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use self::markup::with_code;
 use crate::overview::severity;
@@ -26,7 +26,7 @@ pub fn page(status: &Status, time: &str) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="refresh" content="5";
                 title { (capitalize(&overview.headline.title)) " - Quorate" }
-                style { (PreEscaped(include_str!("page/style.css"))) }
+                style { (Html::from_already_escaped_const(include_str!("page/style.css"))) }
             }
             body {
                 (header(&overview))
@@ -38,7 +38,7 @@ pub fn page(status: &Status, time: &str) -> String {
     page.into_string()
 }
 
-fn header(overview: &Overview) -> Markup {
+fn header(overview: &Overview) -> Html {
     let headline = &overview.headline;
     html! {
         header class=(class(headline.outlook)) {
@@ -57,7 +57,7 @@ fn header(overview: &Overview) -> Markup {
     }
 }
 
-fn sections(overview: &Overview) -> Markup {
+fn sections(overview: &Overview) -> Html {
     let (serious, notes): (Vec<_>, Vec<_>) = overview
         .problems
         .iter()
@@ -89,7 +89,7 @@ fn sections(overview: &Overview) -> Markup {
     }
 }
 
-fn card(problem: &Problem) -> Markup {
+fn card(problem: &Problem) -> Html {
     let (outlook, label) = severity(problem);
     let classes = outlook.map(|outlook| format!("problem {}", class(outlook)));
     html! {

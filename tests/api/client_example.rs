@@ -35,10 +35,7 @@ async fn the_example_signs_only_with_the_authorized_key() {
 
     let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
     let refusal = sign_until_decided(&stranger).await;
-    assert!(
-        matches!(refusal, Err(ClientError::ErrorResponse { status: 403, .. })),
-        "{refusal:?}"
-    );
+    std::assert_matches!(refusal, Err(ClientError::ErrorResponse { status: 403, .. }));
 
     let signature = sign_until_decided(&authorized_key).await.unwrap();
     key.verify(&message, &signature).unwrap();

@@ -138,7 +138,7 @@ async fn assert_old_nodes_are_fenced(mut world: World, recovering_program: &Path
     let client = new.client();
     let again = attestation(&key, level_round(LAST_SIGNED_LEVEL, 0), 1);
     let refused = sign_with_retry(&client, &world.checker, &key, &again).await;
-    assert!(matches!(refused, Outcome::Refused(..)), "{refused:?}");
+    std::assert_matches!(refused, Outcome::Refused(..));
 
     let next = attestation(&key, level_round(LAST_SIGNED_LEVEL + 1, 0), 1);
     let signed = sign_with_retry(&client, &world.checker, &key, &next).await;

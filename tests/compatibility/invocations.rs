@@ -115,7 +115,7 @@ fn run_script(script: &str, program: &Path) -> Result<(), String> {
     }
 
     let log = [output.stdout, output.stderr].concat();
-    Err(String::from_utf8_lossy(&log).into_owned())
+    Err(String::from_utf8_lossy_owned(log))
 }
 
 fn in_namespaces(program: &str) -> Command {

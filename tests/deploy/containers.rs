@@ -2,7 +2,7 @@
 //! `make test-compose` runs the Compose file for real.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use node::config::Config;
@@ -11,16 +11,13 @@ use tezos::Curve;
 
 use crate::support::world::{World, directory};
 
-/// Validates both files against their schemas, and prints their contents as JSON.
-const VALIDATE: &str = "
-import json, sys, compose_spec, kubernetes_validate, yaml
-compose, kubernetes = (open(f'{sys.argv[1]}/{name}.yaml').read() for name in ('compose', 'kubernetes'))
-compose = compose_spec.PyOptions(apply_merge=True).from_yaml(compose)
-compose.validate()
-kubernetes = list(yaml.safe_load_all(kubernetes))
-for resource in kubernetes:
+/// Validates a manifest against the schemas, and prints its resources as JSON.
+const VALIDATE_KUBERNETES: &str = "
+import json, sys, kubernetes_validate, yaml
+resources = list(yaml.safe_load_all(open(sys.argv[1])))
+for resource in resources:
     kubernetes_validate.validate(resource, kubernetes_validate.latest_version(), strict=True)
-print(json.dumps([compose.to_dict(), kubernetes]))
+print(json.dumps(resources))
 ";
 
 /// Runs a command that must succeed, and returns its standard output.
@@ -30,29 +27,66 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Returns the resources in `compose.yaml` and `kubernetes.yaml`, after checking them.
-fn load_validated(deploy: &Path) -> (Value, Value) {
-    let packages = ["compose-spec==0.2.1", "kubernetes-validate==1.37.0"];
-    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
+/// Returns the directory with a package, after installing it if this is the first run. `installer` gets
+/// the directory as its last argument.
+fn install(package: &str, mut installer: Command) -> PathBuf {
+    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join(package);
     if !installed.exists() {
-        let new = installed.with_extension("new");
-        let mut pip = test_kit::command("python3");
-        pip.args(["-m", "pip", "install", "--quiet", "--upgrade", "--target"]);
-        test_kit::download("two validators from PyPI", pip.arg(&new).args(packages));
+        let new = installed.with_added_extension("new");
+        test_kit::download(package, installer.arg(&new));
         fs::rename(new, &installed).unwrap();
     }
+    installed
+}
 
+/// Returns `docker compose` if it is present, and otherwise conda-forge's build of it.
+fn docker_compose() -> Command {
+    const PACKAGE: &str = "docker-compose=5.5.1";
+
+    let version = Command::new("docker").args(["compose", "version"]).output();
+    if version.is_ok_and(|output| output.status.success()) {
+        let mut docker = Command::new("docker");
+        docker.arg("compose");
+        return docker;
+    }
+
+    let mut micromamba = test_kit::command("micromamba");
+    micromamba.args(["create", "--quiet", "--yes", "--override-channels"]);
+    micromamba.args(["--channel", "conda-forge", PACKAGE, "--prefix"]);
+    Command::new(install(PACKAGE, micromamba).join("bin/docker-compose"))
+}
+
+/// Compose checks a file as it reads it, and needs no engine for that.
+fn load_compose(file: &Path) -> Value {
+    let mut compose = docker_compose();
+    compose.arg("--file").arg(file);
+    serde_json::from_str(&run(compose.args(["config", "--format", "json"]))).unwrap()
+}
+
+fn load_kubernetes(file: &Path) -> Value {
+    const PACKAGE: &str = "kubernetes-validate==1.37.0";
+
+    let mut pip = test_kit::command("python3");
+    pip.args([
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--upgrade",
+        PACKAGE,
+        "--target",
+    ]);
     let mut python = Command::new("python3");
-    python.env("PYTHONPATH", installed);
-    let json = run(python.args(["-c", VALIDATE]).arg(deploy));
-    serde_json::from_str(&json).unwrap()
+    python.env("PYTHONPATH", install(PACKAGE, pip));
+    serde_json::from_str(&run(python.args(["-c", VALIDATE_KUBERNETES]).arg(file))).unwrap()
 }
 
 #[tokio::test]
-#[ignore = "needs promtool, python3 and two validators from PyPI"]
+#[ignore = "needs promtool, python3, a validator from PyPI, and Docker Compose or micromamba"]
 async fn the_container_files_are_valid_and_match_the_node() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    let (compose, kubernetes) = load_validated(&deploy);
+    let compose = load_compose(&deploy.join("compose.yaml"));
+    let kubernetes = load_kubernetes(&deploy.join("kubernetes.yaml"));
     let dir = directory();
     let services = &compose["services"];
     let pod = &kubernetes[0]["spec"]["template"]["spec"];

@@ -75,10 +75,7 @@ async fn simultaneous_conflicting_messages_get_one_signature_r3() {
                 let level = (level + u32::try_from(task).unwrap()) % 10 + 1;
                 let message = attestation(&key, level_round(level, 0), task);
                 let outcome = sign_with_retry(&client, &checker, &key, &message).await;
-                assert!(
-                    matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)),
-                    "{outcome:?}"
-                );
+                std::assert_matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _));
             }
         });
     }

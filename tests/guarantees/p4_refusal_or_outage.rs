@@ -360,10 +360,7 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
     );
     for id in 1..=3 {
         let outcome = world.sign_with_retry(&[id], &key, &message).await;
-        assert!(
-            matches!(&outcome, Outcome::Refused(401, error) if error.contains("missing authentication")),
-            "{outcome:?}"
-        );
+        std::assert_matches!(&outcome, Outcome::Refused(401, error) if error.contains("missing authentication"));
         let response = raw::exchange(world.port(id), &raw::get("/authorized_keys")).await;
         assert_eq!(response.body.trim(), listed);
     }
@@ -372,10 +369,7 @@ async fn a_key_with_authorized_keys_refuses_other_clients() {
         .sign(&key, &message)
         .await
         .unwrap_err();
-    assert!(
-        matches!(error, ClientError::ErrorResponse { status: 403, .. }),
-        "{error}"
-    );
+    std::assert_matches!(error, ClientError::ErrorResponse { status: 403, .. });
 
     authenticated_client(&world, baker)
         .sign(&key, &message)

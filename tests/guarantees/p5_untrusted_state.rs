@@ -206,10 +206,10 @@ async fn a_wiped_node_cannot_change_a_decision_r10() {
     // The stopped node has the watermark, and forms a quorum with the lagging node.
     world.start(stopped);
     let both = [stopped, lagging];
-    assert!(matches!(
+    std::assert_matches!(
         world.sign_with_retry(&both, &key, &conflicting).await,
         Outcome::Refused(409, _)
-    ));
+    );
     world
         .sign_with_retry(&both, &key, &message)
         .await

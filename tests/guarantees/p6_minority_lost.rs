@@ -144,12 +144,13 @@ async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
                     let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
                     world.checker.record(key.hash(), message, &signature);
                 }
-                Some(response) => assert!(matches!(response.status, 409 | 502), "{response:?}"),
+                Some(response) => std::assert_matches!(response.status, 409 | 502, "{response:?}"),
                 None => {}
             }
         }
-        assert!(
-            matches!(outcome, Outcome::Signed(_) | Outcome::Refused(409, _)),
+        std::assert_matches!(
+            outcome,
+            Outcome::Signed(_) | Outcome::Refused(409, _),
             "at step {step}: {outcome:?}"
         );
 

@@ -159,9 +159,7 @@ async fn the_only_device_stays_in_service_after_delays_and_refusals() {
     for _ in 0..3 {
         fixture.set_all_faults(Some(DeviceFault::Refuses));
         let (_, outcome) = fixture.try_attest().await;
-        assert!(
-            matches!(outcome, Outcome::Refused(500, text) if text.contains("stale level/round"))
-        );
+        std::assert_matches!(outcome, Outcome::Refused(500, text) if text.contains("stale level/round"));
     }
 
     fixture.set_all_faults(None);
@@ -266,10 +264,7 @@ async fn a_ledger_that_refuses_an_outdated_preattestation_stays_in_service() {
 
     let outdated = consensus(key.curve(), Kind::Preattestation, CHAIN, at, 0);
     let outcome = fixture.world.sign_with_retry(&[3], &key, &outdated).await;
-    assert!(
-        matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed")),
-        "{outcome:?}"
-    );
+    std::assert_matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed"));
     assert_eq!(
         fixture.device(1).request_count(&outdated) + fixture.device(2).request_count(&outdated),
         1
@@ -327,7 +322,7 @@ async fn a_message_that_all_devices_refuse_does_not_block_the_next() {
     for _ in 0..3 {
         fixture.set_all_faults(Some(DeviceFault::Refuses));
         let (message, outcome) = fixture.try_attest().await;
-        assert!(matches!(outcome, Outcome::Refused(500, _)), "{outcome:?}");
+        std::assert_matches!(outcome, Outcome::Refused(500, _));
         assert_eq!(
             [1, 2].map(|id| fixture.device(id).request_count(&message)),
             [1, 1]

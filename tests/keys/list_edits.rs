@@ -207,7 +207,7 @@ async fn sign(world: &World, kind: Kind, chain: ChainId, level: u32) -> Outcome 
 
 #[track_caller]
 fn assert_forbidden(outcome: &Outcome) {
-    assert!(matches!(outcome, Outcome::Refused(403, _)), "{outcome:?}");
+    std::assert_matches!(outcome, Outcome::Refused(403, _));
 }
 
 fn random_key() -> PublicKey {

@@ -34,7 +34,7 @@ pub(crate) async fn import_new_key(world: &World, curve: Curve) -> PublicKey {
 pub(crate) fn backdate_files(dir: &Path) {
     for file in fs::read_dir(dir).unwrap() {
         let file = File::options().write(true).open(file.unwrap().path());
-        let before = SystemTime::now() - Duration::from_secs(120);
+        let before = SystemTime::now() - Duration::from_mins(2);
         file.unwrap().set_modified(before).unwrap();
     }
 }

@@ -213,17 +213,14 @@ async fn assert_refuses_unauthenticated_requests_and_operations(
 ) {
     let unauthenticated = attestation(key, world.next_level_round(), 0);
     let refused = world.sign_with_retry(&[1], key, &unauthenticated).await;
-    assert!(matches!(refused, Outcome::Refused(401, _)), "{refused:?}");
+    std::assert_matches!(refused, Outcome::Refused(401, _));
 
     // A share never signs an operation, even if the key's policy allows it.
     let edit = format!("key edit {} --operation drain_delegate --yes", key.hash());
     world.quorate(1, &edit.split(' ').collect::<Vec<_>>()).await;
     let drain = [&[3], [7; 32].as_slice(), &[9], &[0; 63]].concat();
     let refused = sign(world, key, &drain).await;
-    assert!(
-        matches!(&refused, Outcome::Refused(403, text) if text.contains("is a threshold key")),
-        "{refused:?}"
-    );
+    std::assert_matches!(&refused, Outcome::Refused(403, text) if text.contains("is a threshold key"));
 }
 
 #[tokio::test]

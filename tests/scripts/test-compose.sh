@@ -26,7 +26,7 @@ if [ "${1:-}" != inside ]; then
 	printf '[storage]\ndriver = "overlay"\ngraphroot = "%s"\nrunroot = "%s"\n' "$dir/images" "$dir/run" >"$CONTAINERS_STORAGE_CONF"
 
 	mkdir "$dir/bin"
-	image() { printf 'FROM debian:bookworm-slim\n%s\n' "$2" | podman build --tag "$1" --file - "$dir/bin"; }
+	image() { printf 'FROM debian:trixie-slim\n%s\n' "$2" | podman build --tag "$1" --file - "$dir/bin"; }
 	echo 'building the images'
 	# In a subshell, or the trap would print the log into itself.
 	(
@@ -35,7 +35,7 @@ if [ "${1:-}" != inside ]; then
 			cp "$(command -v prometheus)" "$dir/debian/usr/bin"
 			mv "$dir/debian" "$debian"
 		fi
-		tar -C "$debian" -c . | podman import - docker.io/library/debian:bookworm-slim
+		tar -C "$debian" -c . | podman import - docker.io/library/debian:trixie-slim
 		if [ $# = 0 ]; then
 			podman build --file Containerfile --tag quorate ../target/package
 		else

@@ -18,7 +18,7 @@ pub(crate) const PIN: &str = "a-pin-of-the-user";
 pub(crate) const PASSWORD: &str = "correct horse battery staple";
 
 /// Generous enough for generating two RSA keys on two busy cores.
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The script's working directory, and the keys that an operator would bring on offline media.
 pub(crate) struct Ceremony {

@@ -200,7 +200,7 @@ fn next_segment(bytes: &mut impl Iterator<Item = u8>) -> Option<String> {
     if segment.is_empty() {
         return None;
     }
-    Some(String::from_utf8_lossy(&segment).into_owned())
+    Some(String::from_utf8_lossy_owned(segment))
 }
 
 /// Recognizes lines such as "Starting the node..." and "Watching the chain... (0:58 left)".

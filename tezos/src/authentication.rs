@@ -33,6 +33,6 @@ pub fn possession_authentication_message(
     key: &PublicKeyHash,
     bls_pk: Option<&PublicKey>,
 ) -> Vec<u8> {
-    let proved = bls_pk.map(PublicKey::as_raw).unwrap_or_default();
+    let proved = bls_pk.map_or_default(PublicKey::as_raw);
     [&[0x04, 0x04], key.to_bytes().as_slice(), proved].concat()
 }

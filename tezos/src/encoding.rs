@@ -87,7 +87,7 @@ macro_rules! impl_curve_encodings {
             type Err = $crate::ParseError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                $(let text = text.strip_prefix($scheme).unwrap_or(text);)?
+                $(let text = text.trim_prefix($scheme);)?
                 let decoded = $crate::base58::decode($label, text)?;
 
                 for curve in $crate::Curve::ALL {

@@ -21,9 +21,7 @@ const DIGIT_SEPARATORS: &str = ",._'’ \u{a0}\u{2009}\u{202f}";
 pub fn trim(text: &str) -> &str {
     let mut text = text.trim_matches(is_blank);
     for (open, close) in QUOTE_PAIRS {
-        if let Some(rest) = text.strip_prefix(open)
-            && let Some(inner) = rest.strip_suffix(close)
-        {
+        if let Some(inner) = text.strip_circumfix(open, close) {
             text = inner.trim_matches(is_blank);
         }
     }

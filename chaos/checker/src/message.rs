@@ -285,10 +285,7 @@ mod tests {
 
             for length in 0..shortest {
                 let truncated = Content::decode(&bytes[..length], case.key());
-                assert!(
-                    matches!(truncated, Content::Malformed(_)),
-                    "{length}: {truncated:?}"
-                );
+                std::assert_matches!(truncated, Content::Malformed(_), "{length}: {truncated:?}");
             }
 
             let mut extended = bytes.clone();

@@ -175,7 +175,7 @@ impl Shared {
 
 /// Returns the instant `delay` from now, or one in the distant future if that would overflow.
 pub(crate) fn deadline_after(delay: Duration) -> Instant {
-    const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
+    const CENTURY: Duration = Duration::from_hours(876000);
     let now = Instant::now();
     now.checked_add(delay).unwrap_or_else(|| now + CENTURY)
 }
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn an_overflowing_delay_yields_a_distant_deadline() {
-        let year = Duration::from_secs(365 * 86_400);
+        let year = Duration::from_hours(8760);
         for delay in [Duration::from_secs(u64::MAX), Duration::MAX] {
             assert!(deadline_after(delay) > Instant::now() + year);
         }

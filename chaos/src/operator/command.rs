@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use test_kit::wait_for_blocking;
 
 /// Generous, because some commands wait 90 seconds for another signer to stop.
-pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How long to wait at an unknown prompt before pressing Ctrl-C.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(3);

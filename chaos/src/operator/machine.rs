@@ -333,8 +333,7 @@ impl Machine {
     /// Returns what `quorate cluster status --json` prints, or null.
     pub(super) fn status(&self) -> Value {
         self.admin_get("/status")
-            .map(|(_, status)| status)
-            .unwrap_or_default()
+            .map_or_default(|(_, status)| status)
     }
 }
 

@@ -31,7 +31,7 @@ const UNSHARE: &str =
     "--pdeathsig KILL unshare --net --pid --uts --fork --kill-child --mount-proc sh -c";
 
 /// Several times what the longest run takes on a busy machine.
-const RUN_TIMEOUT: Duration = Duration::from_secs(1_200);
+const RUN_TIMEOUT: Duration = Duration::from_mins(20);
 
 const OUTCOME_FILE: &str = "./outcome.json";
 

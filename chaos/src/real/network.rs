@@ -258,7 +258,7 @@ impl Network {
             .output()
             .map_err(ScenarioError::system("cannot start nsenter"))?;
         if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+            return Ok(String::from_utf8_lossy_owned(output.stdout));
         }
         let error = String::from_utf8_lossy(&output.stderr);
         Err(ScenarioError::step(format!("`{commands}` failed: {error}")))

@@ -25,4 +25,4 @@ pub(crate) struct Scenario {
     pub(crate) run: for<'a> fn(&'a mut ScenarioContext) -> ScenarioFuture<'a>,
 }
 
-pub(crate) const SCENARIO_TIMEOUT: Duration = Duration::from_secs(900);
+pub(crate) const SCENARIO_TIMEOUT: Duration = Duration::from_mins(15);

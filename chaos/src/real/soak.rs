@@ -65,14 +65,14 @@ const OCTEZ_PORT: u16 = 8732;
 const REQUEST_TIME: Duration = Duration::from_millis(2 * ROUND_TRIP_MS);
 
 /// How long the nodes may keep reporting a problem after its cause is gone.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(3);
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long an alert may outlast the last fault. `QuorateManyElections` looks back 15 minutes.
-const ALERT_TIMEOUT: Duration = Duration::from_secs(17 * 60);
+const ALERT_TIMEOUT: Duration = Duration::from_mins(17);
 
 /// Only meant to catch hangs. Even the shortest run must have time to inject every fault once.
-const OVERTIME_MAX: Duration = Duration::from_secs(3_600);
+const OVERTIME_MAX: Duration = Duration::from_hours(1);
 
 /// Runs the test, and writes `soak.json` and, unless the test was cut short, `soak.md`.
 pub(super) async fn run(

@@ -67,7 +67,7 @@ impl Origin {
         }
 
         let date = UNIX_EPOCH.checked_add(Duration::from_secs(self.started));
-        date.map(httpdate::fmt_http_date).unwrap_or_default()
+        date.map_or_default(httpdate::fmt_http_date)
     }
 }
 
@@ -110,7 +110,7 @@ fn locked_version(package: &str) -> String {
     let mut lines = LOCK.lines().skip_while(|line| *line != name);
     let version = lines
         .nth(1)
-        .and_then(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
+        .and_then(|line| line.strip_circumfix("version = \"", '"'));
     version.unwrap_or("not in Cargo.lock").to_owned()
 }
 

@@ -22,7 +22,7 @@ use super::world::World;
 use super::{node_state, tenderbake};
 
 /// A failed device is tried again after about a minute, and each further failure doubles the wait.
-const DEVICE_RECOVERY_LIMIT: Duration = Duration::from_secs(600);
+const DEVICE_RECOVERY_LIMIT: Duration = Duration::from_mins(10);
 const BLOCK_TIME: Duration = Duration::from_secs(6);
 
 /// Clears all faults, and checks that the cluster signs and is as fault tolerant as it reports.

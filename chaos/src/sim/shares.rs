@@ -117,9 +117,6 @@ mod tests {
         let key = pair(Curve::Bls12_381, 0).unwrap().public().hash();
         assert!(split_of(key).is_some());
         let decoded = SignableMessage::decode(key.curve(), drain_operation(key));
-        assert!(
-            matches!(decoded, Ok(SignableMessage::Operation(_))),
-            "{decoded:?}"
-        );
+        std::assert_matches!(decoded, Ok(SignableMessage::Operation(_)));
     }
 }

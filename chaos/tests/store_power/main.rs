@@ -52,7 +52,7 @@ const SEEDS: &str = "QUORATE_TEST_SEEDS";
 static SERIAL: Mutex<()> = Mutex::const_new(());
 
 /// Longer than any of these runs takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId {

@@ -101,10 +101,7 @@ impl Connection {
 
     /// Returns the nodes that HAProxy is configured with.
     pub(crate) fn servers(&self) -> Vec<Node> {
-        self.config
-            .as_ref()
-            .map(HaproxyConfig::servers)
-            .unwrap_or_default()
+        self.config.as_ref().map_or_default(HaproxyConfig::servers)
     }
 
     pub(crate) fn profile(&self) -> ClusterProfile {

@@ -114,7 +114,7 @@ pub(super) fn confirm(
     advice: &str,
     request_reload: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    let old_workers = master.map(workers).unwrap_or_default();
+    let old_workers = master.map_or_default(workers);
     request_reload()?;
     // Without workers, HAProxy was started afresh, which reports its own errors.
     let Some(master) = master.filter(|_| !old_workers.is_empty()) else {

@@ -96,7 +96,7 @@ impl ConnectionSlot {
 }
 
 fn slot_number(file_name: &str) -> Option<u32> {
-    let between = |start: &str, end: &str| file_name.strip_prefix(start)?.strip_suffix(end);
+    let between = |start: &str, end: &str| file_name.strip_circumfix(start, end);
     match between("haproxy", ".cfg").or_else(|| between("connection", ".json"))? {
         "" => Some(1),
         // Slots are numbered consecutively, so a large number is the date of an operator's copy.

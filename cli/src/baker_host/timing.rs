@@ -20,7 +20,7 @@ const REQUEST: &[u8] =
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// How long a DNS result is reused, so that the probes neither flood the DNS server nor time it.
-const ADDRESS_LIFETIME: Duration = Duration::from_secs(60);
+const ADDRESS_LIFETIME: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(crate) struct Prober {

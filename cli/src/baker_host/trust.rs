@@ -251,11 +251,9 @@ mod tests {
         let with_impostors = [(1, 1), (8, 2), (9, 3)];
         let relayed = [(1, 1), (1, 2), (1, 3)];
         for signers in [&alone[..], &with_the_newcomer, &with_impostors, &relayed] {
-            assert!(
-                matches!(
-                    decide(&record(), &signed(signers, &new)),
-                    Err(NoMajority(_))
-                ),
+            std::assert_matches!(
+                decide(&record(), &signed(signers, &new)),
+                Err(NoMajority(_)),
                 "{signers:?}"
             );
         }

@@ -62,7 +62,7 @@ fn closing_sections(command: &Command) -> Roff {
         } else if line.is_empty() {
             roff.control("PP", []);
         } else {
-            roff.text([roman(line.strip_prefix("  ").unwrap_or(line))]);
+            roff.text([roman(line.trim_prefix("  "))]);
         }
     }
 

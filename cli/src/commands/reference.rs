@@ -88,10 +88,7 @@ fn subcommand_row(command: &Command) -> String {
         command.get_name(),
         full_name(command).replace(' ', "-")
     );
-    let about = command
-        .get_about()
-        .map(ToString::to_string)
-        .unwrap_or_default();
+    let about = command.get_about().map_or_default(ToString::to_string);
     row(&link, &prose(&about))
 }
 

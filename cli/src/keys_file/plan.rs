@@ -226,14 +226,11 @@ mod tests {
         let [disable, edit] = steps.as_slice() else {
             panic!("{steps:?}")
         };
-        assert!(matches!(
+        std::assert_matches!(
             disable.command,
             OperatorCommand::Disable { generation: 3, .. }
-        ));
-        assert!(matches!(
-            edit.command,
-            OperatorCommand::Edit { generation: 4, .. }
-        ));
+        );
+        std::assert_matches!(edit.command, OperatorCommand::Edit { generation: 4, .. });
         assert!(
             edit.description
                 .iter()
@@ -253,14 +250,11 @@ mod tests {
         let [edit, enable] = steps.as_slice() else {
             panic!("{steps:?}")
         };
-        assert!(matches!(
-            edit.command,
-            OperatorCommand::Edit { generation: 3, .. }
-        ));
-        assert!(matches!(
+        std::assert_matches!(edit.command, OperatorCommand::Edit { generation: 3, .. });
+        std::assert_matches!(
             enable.command,
             OperatorCommand::Enable { generation: 4, .. }
-        ));
+        );
     }
 
     #[test]

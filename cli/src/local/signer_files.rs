@@ -16,7 +16,7 @@ use crate::migrate::octez::{FILES, kind_of};
 use crate::migrate::octez_baker::chain_of;
 
 /// How long a file must have been unchanged. An active signer writes several times a minute.
-const IDLE_TIME_MIN: Duration = Duration::from_secs(60);
+const IDLE_TIME_MIN: Duration = Duration::from_mins(1);
 
 /// How messages refer to the program that wrote a signer's files.
 pub(crate) const SIGNER: &str = "the old signer";

@@ -25,7 +25,7 @@ use crate::local::machine::Machine;
 use crate::ui::{Progress, Prompt, Style, Text, output, screen};
 
 /// How long the resumed node can take to catch up.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long the resumed node needs to receive current status messages from its peers.
 const STATUS_REFRESH: Duration = Duration::from_secs(1);

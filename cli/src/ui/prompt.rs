@@ -159,7 +159,7 @@ pub(crate) async fn ask<T>(
 
 /// Asks until the answer is neither empty nor a secret key that was pasted by mistake.
 fn read_answer(question: &str, default: Option<&str>) -> Result<String> {
-    let hint = default.map(|text| format!(" [{text}]")).unwrap_or_default();
+    let hint = default.map_or_default(|text| format!(" [{text}]"));
     loop {
         let typed = read_line(&format!("{question}{hint}: "))?;
         let answer = match (typed.as_str(), default) {

@@ -185,10 +185,7 @@ async fn a_redirect_is_not_followed() {
         .sign(secret(Curve::Ed25519).public_key(), &MESSAGE)
         .await
         .unwrap_err();
-    assert!(
-        matches!(error, ClientError::ErrorResponse { status: 307, .. }),
-        "{error}"
-    );
+    std::assert_matches!(error, ClientError::ErrorResponse { status: 307, .. });
     assert_eq!(elsewhere.requests().len(), 0);
 }
 
@@ -207,11 +204,9 @@ async fn the_error_names_every_node_that_failed() {
     let ClientError::AllNodesFailed { attempts } = error else {
         panic!("{error}");
     };
-    assert!(matches!(attempts[0], ClientError::NoResponse { .. }));
-    assert!(matches!(
-        &attempts[1],
-        ClientError::ErrorResponse { status: 502, message, .. } if message == "a test error"
-    ));
+    std::assert_matches!(attempts[0], ClientError::NoResponse { .. });
+    std::assert_matches!(&attempts[1],
+        ClientError::ErrorResponse { status: 502, message, .. } if message == "a test error");
     assert!(
         text.contains(&dead.url()) && text.contains("Connection refused"),
         "{text}"
@@ -227,13 +222,8 @@ async fn a_signature_by_another_key_is_never_returned() {
         .sign(requested.public_key(), &MESSAGE)
         .await
         .unwrap_err();
-    assert!(
-        matches!(
-            &error,
-            ClientError::InvalidSignature { why, .. } if why.contains("not valid for tz1")
-        ),
-        "{error}"
-    );
+    std::assert_matches!(&error,
+            ClientError::InvalidSignature { why, .. } if why.contains("not valid for tz1"));
 }
 
 #[tokio::test]
@@ -245,8 +235,9 @@ async fn a_malformed_response_is_reported_as_invalid() {
             .sign(secret.public_key(), &MESSAGE)
             .await
             .unwrap_err();
-        assert!(
-            matches!(error, ClientError::InvalidSignature { .. }),
+        std::assert_matches!(
+            error,
+            ClientError::InvalidSignature { .. },
             "{junk:?} became {error}"
         );
     }

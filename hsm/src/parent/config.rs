@@ -11,7 +11,7 @@ use crate::{KeyName, TokenName};
 
 /// The timeout for each step of a key [ceremony](crate::parent::Ceremony). Small tokens take many
 /// seconds to generate an RSA key.
-pub(super) const CEREMONY_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const CEREMONY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Which token and keys to use, and how to run their module.
 #[derive(Clone, Debug)]

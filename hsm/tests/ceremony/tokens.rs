@@ -117,7 +117,7 @@ impl Tokens {
             launch: self.launch(),
             timeouts: Timeouts {
                 sign: Duration::from_secs(20),
-                connect: Duration::from_secs(60),
+                connect: Duration::from_mins(1),
             },
         }
     }

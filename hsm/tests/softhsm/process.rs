@@ -36,7 +36,7 @@ async fn subprocess_main() {
     let token = Token::at(Path::new(&home), b"1234");
     let mut config = token.config();
     config.sessions = hangs.max(1);
-    config.timeouts.sign = Duration::from_secs(60);
+    config.timeouts.sign = Duration::from_mins(1);
     let module = Arc::new(token.start_with(config));
     wait_until_ready(&module).await;
     let key = key(&module, Curve::P256);
@@ -76,7 +76,7 @@ fn a_module_process_exits_with_its_parent_even_if_it_hangs_r30() {
     for hangs in [0, 16] {
         let token = Token::new();
         let mut parent = start_parent(&token, hangs);
-        let minute = Duration::from_secs(60);
+        let minute = Duration::from_mins(1);
         wait_for_blocking("a ready parent", minute, || match hangs {
             0 => token.faults.calls("C_GetSessionInfo") > 0,
             _ => token.faults.used("hang") == hangs,

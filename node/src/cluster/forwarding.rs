@@ -18,7 +18,7 @@ use crate::keys::delivery::Delivery;
 use crate::request::{PartialSignRequest, SignerRequest};
 
 /// The longest timeout that a node accepts for a peer's request.
-const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const TIMEOUT_MAX: Duration = Duration::from_mins(1);
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct ForwardedRequest {

@@ -89,7 +89,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ages_are_measured_with_the_clock_of_the_leader() {
-        let ahead = Duration::from_secs(1500);
+        let ahead = Duration::from_mins(25);
         let mut hello = hello(2, id(1, 1), id(1, 1));
         hello.clock = system_clock()().saturating_add(ahead);
         let mut peer = PeerState::default();

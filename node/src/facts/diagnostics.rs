@@ -26,9 +26,9 @@ use crate::peers::invitation::Invitation;
 use crate::side_file::{load, store};
 
 /// How long a client is remembered after its last health check.
-const CLIENT_EXPIRY: Duration = Duration::from_secs(60);
+const CLIENT_EXPIRY: Duration = Duration::from_mins(1);
 /// How long after a scrape Prometheus is still assumed to be monitoring this node.
-const SCRAPE_EXPIRY: Duration = Duration::from_secs(600);
+const SCRAPE_EXPIRY: Duration = Duration::from_mins(10);
 
 // These limits keep status messages small.
 const CLIENTS_MAX: usize = 16;

@@ -20,9 +20,7 @@ pub struct HostReport {
 
 impl Observer {
     pub(crate) fn host_report(&self, caller: Option<IpAddr>) -> HostReport {
-        let signed_s = caller
-            .map(|host| self.metrics.recent.lock().deliveries_to(host))
-            .unwrap_or_default();
+        let signed_s = caller.map_or_default(|host| self.metrics.recent.lock().deliveries_to(host));
 
         let state = self.cluster.replica().map(|replica| replica.state());
         let can_register_keys = state

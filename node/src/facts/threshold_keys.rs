@@ -92,8 +92,7 @@ impl Observer {
         let lost_clusters = self
             .cluster
             .replica()
-            .map(|replica| replica.state().lost_clusters.clone())
-            .unwrap_or_default();
+            .map_or_default(|replica| replica.state().lost_clusters.clone());
 
         let mut nodes = self.cluster.old_nodes();
         let names = self.node_names();

@@ -200,10 +200,7 @@ fn a_compressed_request_needs_the_same_baseline_in_both_directions() {
         .unwrap();
     for (request, reply) in [("other", "reply"), ("request", "other")] {
         let expanded = Baseline::new(request.into(), reply.into()).expand_request(&compressed);
-        assert!(
-            matches!(expanded, Err(ExpandError::UnknownBaseline)),
-            "{expanded:?}"
-        );
+        std::assert_matches!(expanded, Err(ExpandError::UnknownBaseline));
     }
 }
 

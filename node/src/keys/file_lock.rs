@@ -104,7 +104,7 @@ mod tests {
 
         drop(held);
         let again = FileLock::try_lock(&path).unwrap();
-        assert!(matches!(again, LoginLock::Acquired(_)));
+        std::assert_matches!(again, LoginLock::Acquired(_));
     }
 
     #[test]

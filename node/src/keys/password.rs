@@ -186,7 +186,7 @@ fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
 
     Zeroizing::new(match input::decode_text_as(encoding, bytes) {
         Ok(text) => text.as_bytes().to_vec(),
-        Err(_not_text) => bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes).to_vec(),
+        Err(_not_text) => bytes.trim_prefix(UTF_8_BOM).to_vec(),
     })
 }
 
@@ -194,7 +194,7 @@ fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
 fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes
         .split(|byte| *byte == b'\n')
-        .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
+        .map(|line| line.trim_suffix(b"\r"))
 }
 
 fn no_password(reason: String) -> ExitError {

@@ -36,7 +36,7 @@ const PIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The bounds of the backoff when the token works but some files can't be unsealed.
 const FILE_BACKOFF_MIN: Duration = BACKOFF_MAX;
-const FILE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+const FILE_BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// A request to unseal the files again, in the form of a channel for reporting its completion.
 type RefreshRequest = std_mpsc::Sender<()>;

@@ -15,7 +15,7 @@ use crate::sign::tests::signer::TestSigner;
 use crate::sign::tests::world::World;
 use crate::sign::tests::{attestation, signature};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn level(level: u32) -> Level {
     Level::new(level).unwrap()
@@ -109,7 +109,7 @@ fn the_newest_gap_is_read_first_and_an_overflow_is_never_clean() {
 
     unread.overflow = unread.gaps.pop();
     let finding = judge(&unread, |_| Evidence::NotAttested, MINUTE);
-    assert!(matches!(finding, Finding::Lost(_)), "{finding:?}");
+    std::assert_matches!(finding, Finding::Lost(_));
 }
 
 #[tokio::test(start_paused = true)]

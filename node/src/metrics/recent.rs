@@ -14,12 +14,12 @@ use status::{Attribution, Reason, RejectionStats, SigningLatency};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::Instant;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// How long a rejection counts as recent. The status page shows the levels in this window.
-const RECENT_WINDOW: Duration = Duration::from_secs(600);
+const RECENT_WINDOW: Duration = Duration::from_mins(10);
 
 // How many rejections are reported: the recent ones up to a limit, padded with older ones if there
 // are few. The list must stay short, because it is part of every peer status message.

@@ -19,8 +19,7 @@ impl Collector for ProblemMetric {
         let status = self
             .0
             .upgrade()
-            .map(|observer| observer.status())
-            .unwrap_or_default();
+            .map_or_default(|observer| observer.status());
 
         encode_baker_levels(&mut encoder, &status)?;
         encode_allowances(&mut encoder, &status)?;

@@ -145,7 +145,7 @@ pub(crate) mod tests {
     use crate::peers::transport::Peer;
     use crate::peers::trust::PeerTrust;
 
-    const TIMEOUT: Duration = Duration::from_secs(3600);
+    const TIMEOUT: Duration = Duration::from_hours(1);
 
     pub(crate) fn id(term: u64, index: u64) -> Option<LogId> {
         Some(LogId {

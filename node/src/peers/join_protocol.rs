@@ -212,7 +212,7 @@ mod tests {
             name: None,
         };
         let response = send_join_request(tcp, &code, &request).await.unwrap();
-        assert!(matches!(response, Err(Refusal::Text(text)) if text == "heard"));
+        std::assert_matches!(response, Err(Refusal::Text(text)) if text == "heard");
     }
 
     #[tokio::test]
@@ -228,10 +228,10 @@ mod tests {
         };
 
         // Only the correct code reaches the handler.
-        assert!(matches!(
+        std::assert_matches!(
             send_join_request(inviter().await, &code, &request).await,
             Ok(Err(Refusal::Text(_)))
-        ));
+        );
         send_join_request(
             inviter().await,
             &InvitationCode::random().unwrap(),

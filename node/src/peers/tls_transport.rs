@@ -115,8 +115,7 @@ impl Transport for TlsTransport {
         let addresses = clients
             .iter()
             .find(|((_, candidate), _)| candidate == member)
-            .map(|(_, client)| client.known_addresses())
-            .unwrap_or_default();
+            .map_or_default(|(_, client)| client.known_addresses());
 
         Box::pin(async move {
             let result = TcpStream::connect(addresses.as_slice()).await;

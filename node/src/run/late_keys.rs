@@ -21,7 +21,7 @@ use crate::tasks::unblock;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often to retry a failed keystore if its files haven't changed. An attempt can take seconds.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// How long to wait for HSM tokens during a reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);

@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When to give up and let systemd restart the node. A mount can be read-only for this process and
 /// still be writable for the next one.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Repeats `step` until it succeeds or fails permanently. After [`RETRY_TIMEOUT`], fails with an
 /// exit code that makes systemd restart the node.

@@ -70,7 +70,7 @@ impl OverdueAttempts {
         let attempt = self.attempts.lock().remove(&granted.index);
         let mut decision = result?;
 
-        let retries = attempt.map(|attempt| attempt.retries).unwrap_or_default();
+        let retries = attempt.map_or_default(|attempt| attempt.retries);
         for retry in retries.into_iter().rev() {
             match retry.send(decision) {
                 Ok(()) => return Err(Failed::TimedOut.into()),

@@ -64,7 +64,7 @@ pub(crate) fn sign_request(key: &PublicKey, bytes: Vec<u8>) -> SignerRequest {
 
 #[track_caller]
 fn assert_signed(reply: &Reply) {
-    assert!(matches!(reply, Reply::Signed { .. }), "{reply:?}");
+    std::assert_matches!(reply, Reply::Signed { .. });
 }
 
 pub(crate) fn signature(reply: &Reply) -> Signature {
@@ -117,10 +117,10 @@ async fn a_forwarded_refusal_stays_a_refusal_r21() {
     assert_signed(&world.sign(follower, &signer, attestation(10, 1)).await);
 
     let conflict = world.sign(follower, &signer, attestation(10, 2)).await;
-    assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
+    std::assert_matches!(refusal(&conflict), Refusal::Conflict { .. });
 
     let below = world.sign(follower, &signer, attestation(9, 1)).await;
-    assert!(matches!(refusal(&below), Refusal::BelowWatermark { .. }));
+    std::assert_matches!(refusal(&below), Refusal::BelowWatermark { .. });
     assert_eq!(signer.signed(), 1);
 }
 
@@ -139,10 +139,7 @@ async fn one_of_many_conflicting_messages_is_signed_r3() {
         assert_eq!(signed.len(), 1, "level {level}");
 
         for reply in refused {
-            assert!(
-                matches!(refusal(reply), Refusal::Conflict { .. }),
-                "{reply:?}"
-            );
+            std::assert_matches!(refusal(reply), Refusal::Conflict { .. }, "{reply:?}");
         }
     }
 
@@ -182,7 +179,7 @@ async fn a_request_completes_after_the_baker_disconnects_r23() {
         );
 
         let conflict = world.sign(node, &signer, attestation(level, 2)).await;
-        assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
+        std::assert_matches!(refusal(&conflict), Refusal::Conflict { .. });
     }
 }
 
@@ -234,10 +231,7 @@ async fn a_node_without_the_key_raises_no_watermark() {
     world.enroll(&signer.key(), SignatureMode::Auto).await;
 
     let reply = world.sign(NodeId(1), &signer, attestation(10, 1)).await;
-    assert!(
-        matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
-        "{reply:?}"
-    );
+    std::assert_matches!(reply, Reply::Failed(Failed::CannotSign { .. }));
 
     let state = world.nodes[&NodeId(1)].path.replica().state();
     assert!(state.keys[&signer.key().hash()].watermarks.is_empty());
@@ -250,10 +244,7 @@ async fn a_randomized_signer_cannot_serve_a_deterministic_key() {
     world.enroll(&hsm.key(), SignatureMode::Deterministic).await;
 
     let reply = world.sign(NodeId(1), &hsm, attestation(10, 1)).await;
-    assert!(
-        matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
-        "{reply:?}"
-    );
+    std::assert_matches!(reply, Reply::Failed(Failed::CannotSign { .. }));
     assert_eq!(hsm.signed(), 0);
 }
 

@@ -114,8 +114,7 @@ impl Progress {
         self.pending_since
             .lock()
             .front()
-            .map(Instant::elapsed)
-            .unwrap_or_default()
+            .map_or_default(Instant::elapsed)
     }
 
     /// Applies the effects of synced writes and notifies their waiters, in order.

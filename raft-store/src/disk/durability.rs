@@ -418,7 +418,7 @@ fn read_attribute(file: &Path) -> Option<String> {
 
 /// Reads a mount table, treating an unreadable one as empty.
 fn read_table(path: &str) -> String {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+    fs::read(path).map_or_default(String::from_utf8_lossy_owned)
 }
 
 #[cfg(test)]

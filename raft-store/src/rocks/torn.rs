@@ -127,8 +127,7 @@ fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
 /// one.
 fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
     let mut expected = None;
-    for pair in logs.windows(2) {
-        let [older, newer] = pair else { continue };
+    for [older, newer] in logs.array_windows() {
         // A log without readable records leaves `expected` as it is, so the next log must continue
         // from the one before it. If there is none, we can't rule out a gap, and report one.
         if let Some(next) = older.readable.next_sequence() {

@@ -131,7 +131,7 @@ async fn every_kind_of_command_has_the_same_outcome_and_state_as_in_the_pure_rul
     .await
     .unwrap();
     raft.initialize(members.clone()).await.unwrap();
-    raft.wait(Some(Duration::from_secs(60)))
+    raft.wait(Some(Duration::from_mins(1)))
         .applied_index_at_least(Some(1), "the election")
         .await
         .unwrap();

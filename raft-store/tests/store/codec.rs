@@ -198,10 +198,7 @@ fn bytes_after_a_value_are_refused() {
 #[test]
 fn the_size_of_a_frame_is_limited() {
     let large = serde_bytes::ByteBuf::from(vec![0; MAX_FRAME]);
-    assert!(matches!(
-        codec::encode(&large),
-        Err(CodecError::TooLarge(_))
-    ));
+    std::assert_matches!(codec::encode(&large), Err(CodecError::TooLarge(_)));
 
     let frame = vec![codec::FORMAT; MAX_FRAME + 1];
     assert_eq!(
@@ -221,10 +218,7 @@ fn a_huge_length_prefix_is_rejected_without_allocating() {
     // The length prefix of a vector with 2^60 elements.
     let body = [&[253][..], &(1u64 << 60).to_le_bytes()].concat();
     let frame = frame_with_body(&body);
-    assert!(matches!(
-        codec::decode::<Vec<u64>>(&frame),
-        Err(CodecError::Body(_))
-    ));
+    std::assert_matches!(codec::decode::<Vec<u64>>(&frame), Err(CodecError::Body(_)));
 }
 
 proptest! {

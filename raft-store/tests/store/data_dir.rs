@@ -180,7 +180,7 @@ fn a_second_init_leaves_the_first_node_alone() {
     let test_dir = TestDir::initialized();
     let before = fs::read(test_dir.file("identity")).unwrap();
     let error = DataDir::create(&test_dir.path).unwrap_err();
-    assert!(matches!(error, DataDirError::Exists { .. }), "{error}");
+    std::assert_matches!(error, DataDirError::Exists { .. });
     assert_eq!(fs::read(test_dir.file("identity")).unwrap(), before);
 }
 
@@ -223,7 +223,7 @@ fn a_directory_is_used_by_one_process_r40() {
     let first = test_dir.open().unwrap();
     assert_refused(test_dir.open(), 74, &["another process"]);
     let error = DataDir::create(&test_dir.path).unwrap_err();
-    assert!(matches!(error, DataDirError::Locked { .. }), "{error}");
+    std::assert_matches!(error, DataDirError::Locked { .. });
 
     drop(first);
     test_dir.open().unwrap();
@@ -237,7 +237,7 @@ fn a_node_is_bound_to_one_cluster() {
     assert_eq!(dir.cluster(), ClusterState::None);
 
     let wrong = dir.bind(binding(1, Fingerprint([8; 32]))).unwrap_err();
-    assert!(matches!(wrong, DataDirError::NotAMember { .. }), "{wrong}");
+    std::assert_matches!(wrong, DataDirError::NotAMember { .. });
 
     dir.bind(binding(1, own)).unwrap();
     dir.bind(binding(1, own)).unwrap();
@@ -250,10 +250,7 @@ fn a_node_is_bound_to_one_cluster() {
         binding(2, own),
     ] {
         let error = dir.bind(other).unwrap_err();
-        assert!(
-            matches!(error, DataDirError::OtherCluster { .. }),
-            "{error}"
-        );
+        std::assert_matches!(error, DataDirError::OtherCluster { .. });
     }
 
     drop(dir);

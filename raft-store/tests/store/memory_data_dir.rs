@@ -58,15 +58,15 @@ fn open(disk: &MemoryDisk) -> (DataDir, Log) {
 async fn a_node_must_be_created_before_it_is_opened() {
     let disk = MemoryDisk::new();
     let empty = disk.open_node([1; 16]).unwrap_err();
-    assert!(matches!(empty, DataDirError::Empty { .. }), "{empty}");
+    std::assert_matches!(empty, DataDirError::Empty { .. });
 
     let disk = disk_with_node();
     let exists = disk.create_node(key(), ClusterState::None).unwrap_err();
-    assert!(matches!(exists, DataDirError::Exists { .. }), "{exists}");
+    std::assert_matches!(exists, DataDirError::Exists { .. });
 
     disk.wipe();
     let empty = disk.open_node([1; 16]).unwrap_err();
-    assert!(matches!(empty, DataDirError::Empty { .. }), "{empty}");
+    std::assert_matches!(empty, DataDirError::Empty { .. });
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn a_disk_is_used_by_one_process() {
     let (first, _log) = open(&disk);
     assert_eq!(first.boot().counter, 1);
     let locked = disk.open_node([2; 16]).unwrap_err();
-    assert!(matches!(locked, DataDirError::Locked { .. }), "{locked}");
+    std::assert_matches!(locked, DataDirError::Locked { .. });
 
     drop(first);
     let (second, _log) = open(&disk);
@@ -87,8 +87,9 @@ async fn a_disk_is_used_by_one_process() {
 
     drop(second);
     let locked = disk.open_node([2; 16]).unwrap_err();
-    assert!(
-        matches!(locked, DataDirError::Locked { .. }),
+    std::assert_matches!(
+        locked,
+        DataDirError::Locked { .. },
         "dropping a crashed process's handle must not release its successor's lock"
     );
 }
@@ -174,10 +175,7 @@ async fn a_log_older_than_its_guard_is_refused() {
     disk.set_image(before.with_files_of(&newer));
     let dir = disk.open_node([2; 16]).unwrap();
     let behind = dir.open_store(&Auditor::default()).unwrap_err();
-    assert!(
-        matches!(behind, DataDirError::RolledBack { .. }),
-        "{behind}"
-    );
+    std::assert_matches!(behind, DataDirError::RolledBack { .. });
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,10 +86,7 @@ fn a_peer_may_report_a_lower_committed_id_r11() {
 #[test]
 fn a_wiped_peer_is_detected_by_its_new_key_r10() {
     let result = check(|hello| hello.fingerprint = Fingerprint([9; 32]));
-    assert!(
-        matches!(result, Err(PeerCheckError::OtherKey { .. })),
-        "{result:?}"
-    );
+    std::assert_matches!(result, Err(PeerCheckError::OtherKey { .. }));
 }
 
 #[test]
@@ -113,8 +110,9 @@ fn a_peer_with_an_older_vote_is_not_trusted_r11() {
         Some(Vote::new(2, NodeId(3))),
     ] {
         let result = check(|hello| hello.vote = vote);
-        assert!(
-            matches!(result, Err(PeerCheckError::OlderVote { .. })),
+        std::assert_matches!(
+            result,
+            Err(PeerCheckError::OlderVote { .. }),
             "{vote:?}: {result:?}"
         );
     }
@@ -126,8 +124,9 @@ fn a_peer_that_lost_committed_entries_is_not_trusted_r11() {
     // higher although its log is shorter.
     for durable in [None, Some(id(2, 99)), Some(id(1, 200)), Some(id(7, 60))] {
         let result = check(|hello| hello.durable = durable);
-        assert!(
-            matches!(result, Err(PeerCheckError::ShorterLog { .. })),
+        std::assert_matches!(
+            result,
+            Err(PeerCheckError::ShorterLog { .. }),
             "{durable:?}: {result:?}"
         );
     }

@@ -28,7 +28,7 @@ async fn open_error_after(change: impl FnOnce(&DB)) -> String {
     drop(db);
 
     let error = test_dir.open().unwrap_err();
-    assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
+    std::assert_matches!(error, StoreError::Damaged { .. });
     let text = error.to_string();
     assert!(text.contains(test_dir.db().to_str().unwrap()), "{text}");
     text
@@ -75,7 +75,7 @@ async fn a_missing_manifest_counts_as_corruption_r8() {
     let test_dir = populated_store().await;
     std::fs::write(test_dir.db().join("CURRENT"), "MANIFEST-000099\n").unwrap();
     let error = test_dir.open().unwrap_err();
-    assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
+    std::assert_matches!(error, StoreError::Damaged { .. });
     assert!(error.to_string().contains("MANIFEST-000099"), "{error}");
 }
 
@@ -121,10 +121,7 @@ async fn an_entry_of_an_unknown_format_is_refused_r36() {
         drop(db);
 
         let error = test_dir.open().unwrap_err();
-        assert!(
-            matches!(error, StoreError::NewerVersion { .. }),
-            "{error:?}"
-        );
+        std::assert_matches!(error, StoreError::NewerVersion { .. });
         let text = error.to_string();
         assert!(text.contains(test_dir.db().to_str().unwrap()), "{text}");
         assert!(text.contains(expected), "{text}");
@@ -166,7 +163,7 @@ async fn a_purged_log_without_its_snapshot_is_refused_r8() {
     std::fs::remove_file(test_dir.snapshot()).unwrap();
 
     let error = test_dir.open().unwrap_err();
-    assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
+    std::assert_matches!(error, StoreError::Damaged { .. });
     assert!(
         error.to_string().contains("the snapshot file is missing"),
         "{error}"

@@ -151,7 +151,7 @@ async fn outcome(path: &Path) -> Outcome {
     let (mut log, _dir) = match opened {
         Ok(opened) => opened,
         Err(error) => {
-            assert!(matches!(error.exit_code(), 65 | 66 | 74), "{error}");
+            std::assert_matches!(error.exit_code(), 65 | 66 | 74, "{error}");
             return Outcome::Refused(error.to_string());
         }
     };
@@ -431,12 +431,9 @@ async fn a_refused_database_stays_refused() {
     for _attempt in 0..3 {
         let dir = DataDir::open(&image, None).unwrap();
         let error = dir.open_store(&Auditor::default()).unwrap_err();
-        assert!(
-            matches!(
-                error,
-                DataDirError::RolledBack { .. } | DataDirError::Store(_)
-            ),
-            "{error}"
+        std::assert_matches!(
+            error,
+            DataDirError::RolledBack { .. } | DataDirError::Store(_)
         );
     }
 }
@@ -467,8 +464,9 @@ async fn a_log_that_lost_whole_records_stays_refused_r8() {
     for attempt in 1..=2 {
         let dir = DataDir::open(&image, None).unwrap();
         let error = dir.open_store(&Auditor::default()).err();
-        assert!(
-            matches!(error, Some(DataDirError::RolledBack { .. })),
+        std::assert_matches!(
+            error,
+            Some(DataDirError::RolledBack { .. }),
             "attempt {attempt}: {error:?}"
         );
     }

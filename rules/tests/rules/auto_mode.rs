@@ -36,10 +36,7 @@ fn the_first_entry_fixes_the_mode_and_the_message_p2() {
     let mut cluster = enrolled(Auto);
     assert_eq!(cluster.apply(deterministic(5, 1)), granted(Deterministic));
     assert_eq!(cluster.request_block((5, 0), 1), granted(Deterministic));
-    assert!(matches!(
-        cluster.record((5, 0), 1, 1),
-        ApplyOutcome::Refused(_)
-    ));
+    std::assert_matches!(cluster.record((5, 0), 1, 1), ApplyOutcome::Refused(_));
 
     let conflict = ApplyOutcome::Refused(Refusal::Conflict {
         level_round: level_round(5, 0),

@@ -220,10 +220,7 @@ fn format_2_neither_coordinates_nor_records_bakers_r36() {
     cluster.command(OperatorCommand::Format { format: 2 });
     for (names, text) in [("A", "- att 1.0 X"), ("AB", "- pre 1.1 Y")] {
         cluster.edit(authorize(names));
-        assert!(matches!(
-            cluster.apply(request(text)),
-            ApplyOutcome::Granted { .. }
-        ));
+        std::assert_matches!(cluster.apply(request(text)), ApplyOutcome::Granted { .. });
     }
 
     let refusal = Refusal::FormatNotAgreed {

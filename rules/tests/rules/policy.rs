@@ -152,9 +152,9 @@ fn the_policy_distinguishes_consensus_messages_from_operations() {
     });
 
     let vote = baker.allowed(&baker.request(attestation(Curve::Ed25519, 0x13, 21)));
-    assert!(matches!(vote, PolicyDecision::Consensus(_)), "{vote:?}");
+    std::assert_matches!(vote, PolicyDecision::Consensus(_));
     let yay = baker.allowed(&baker.request(ballot(0)));
-    assert!(matches!(yay, PolicyDecision::NonConsensus(_)), "{yay:?}");
+    std::assert_matches!(yay, PolicyDecision::NonConsensus(_));
 }
 
 #[test]

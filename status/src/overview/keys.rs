@@ -107,7 +107,7 @@ impl KeyRow {
                 .by_reward()
                 .any(|(_, allowance)| allowance.is_lost),
             needs_attention,
-            last_signed: key.map(describe_last_signed).unwrap_or_default(),
+            last_signed: key.map_or_default(describe_last_signed),
             history: key.and_then(|key| LevelHistory::new(status, key)),
         }
     }

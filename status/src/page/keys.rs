@@ -1,13 +1,13 @@
 //! The page's key section, with a bar chart of each key's recent levels.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::markup::with_code;
 use crate::Overview;
 use crate::overview::{KeyRow, LevelHistory, LevelOutcome};
 use crate::phrasing::capitalize;
 
-pub(super) fn section(overview: &Overview) -> Markup {
+pub(super) fn section(overview: &Overview) -> Html {
     if overview.keys.is_empty() {
         return html! {};
     }
@@ -35,7 +35,7 @@ pub(super) fn section(overview: &Overview) -> Markup {
     }
 }
 
-fn key(key: &KeyRow) -> Markup {
+fn key(key: &KeyRow) -> Html {
     html! {
         @if let Some(heading) = &key.heading { h2.baker { (heading) } }
         article {
@@ -59,7 +59,7 @@ fn key(key: &KeyRow) -> Markup {
 }
 
 /// The view box fits a full history of 100 levels, with the bars 10 units apart.
-fn chart(history: &LevelHistory) -> Markup {
+fn chart(history: &LevelHistory) -> Html {
     let missed = history
         .outcomes
         .iter()
@@ -78,7 +78,7 @@ fn chart(history: &LevelHistory) -> Markup {
 }
 
 /// Draws all bars of one kind as a single path, which keeps the page small.
-fn bars(outcomes: &[LevelOutcome], kind: LevelOutcome) -> Markup {
+fn bars(outcomes: &[LevelOutcome], kind: LevelOutcome) -> Html {
     // Good levels stand on the baseline, and bad ones hang from the top.
     let (class, extent) = match kind {
         LevelOutcome::Attested => ("signed", "14V38"),

@@ -2,7 +2,7 @@
 
 use std::f64::consts::TAU;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::Overview;
 use crate::diagnose::bakers::BakerProgress;
@@ -14,7 +14,7 @@ struct Point {
     y: f64,
 }
 
-pub(super) fn section(overview: &Overview) -> Markup {
+pub(super) fn section(overview: &Overview) -> Html {
     if overview.nodes.is_empty() {
         return html! {};
     }
@@ -33,7 +33,7 @@ pub(super) fn section(overview: &Overview) -> Markup {
     }
 }
 
-fn table(nodes: &[NodeRow]) -> Markup {
+fn table(nodes: &[NodeRow]) -> Html {
     html! {
         table {
             tr { th { "Node" } th { "State" } th { "Disk" } th { "Keys" } }
@@ -53,7 +53,7 @@ fn table(nodes: &[NodeRow]) -> Markup {
 }
 
 /// Draws redundant bakers in a row above the nodes.
-fn bakers(bakers: &[BakerRow]) -> Markup {
+fn bakers(bakers: &[BakerRow]) -> Html {
     let positions: &[f64] = match bakers.len() {
         0 => return html! {},
         1..=2 => &[-90.0, 90.0],
@@ -67,7 +67,7 @@ fn bakers(bakers: &[BakerRow]) -> Markup {
     }
 }
 
-fn baker(baker: &BakerRow, x: f64) -> Markup {
+fn baker(baker: &BakerRow, x: f64) -> Html {
     let key = baker.authorized_key.to_string();
     let (class, state) = match baker.progress {
         BakerProgress::Idle => ("idle", "idle".to_owned()),
@@ -86,7 +86,7 @@ fn baker(baker: &BakerRow, x: f64) -> Markup {
     }
 }
 
-fn diagram(nodes: &[NodeRow], links: &[Link]) -> Markup {
+fn diagram(nodes: &[NodeRow], links: &[Link]) -> Html {
     let points = points_on_circle(u32::try_from(nodes.len()).unwrap_or(1));
     let top = points.iter().map(|point| point.y).fold(0.0, f64::min) - 42.0;
     let bottom = points.iter().map(|point| point.y).fold(0.0, f64::max) + 42.0;

@@ -79,7 +79,7 @@ async fn copied_imported_and_sealed_keys_sign_on_three_hsms() {
     let level_round = world.next_level_round();
     let block = consensus(Curve::Bls12_381, Kind::Block, CHAIN, level_round, 0);
     let refused = world.sign_with_retry(&[1], &companion, &block).await;
-    assert!(matches!(refused, Outcome::Refused(403, _)), "{refused:?}");
+    std::assert_matches!(refused, Outcome::Refused(403, _));
 
     assert_no_secret_leaked(&world, &ceremony);
     replace_a_sealed_file(&mut world, &keys, &companion).await;

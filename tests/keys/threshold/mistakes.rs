@@ -249,7 +249,7 @@ async fn a_lost_cluster_is_recovered_while_the_full_key_stays_offline() {
     let key = full_key.public_key();
     let [below, first] = [4_999, 5_000].map(|level| attestation(key, level_round(level, 0), 0));
     let outcome = sign(&world, key, &below).await;
-    assert!(matches!(outcome, Outcome::Refused(..)));
+    std::assert_matches!(outcome, Outcome::Refused(..));
     assert_eq!(
         sign(&world, key, &first).await.signature(),
         full_key.sign(&first)

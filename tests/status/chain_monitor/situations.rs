@@ -188,7 +188,7 @@ impl Scenario {
         let (_, status) = world.run_command(id, &["cluster", "status"]).await;
         let line = status
             .lines()
-            .find_map(|line| line.strip_prefix("1. ")?.strip_suffix('.'));
+            .find_map(|line| line.strip_circumfix("1. ", '.'));
         if line.map(without_counts) != expected {
             return Err(status);
         }

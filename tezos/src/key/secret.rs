@@ -73,7 +73,7 @@ impl SecretKey {
             return Err(ParseError::Encrypted);
         }
 
-        let text = text.strip_prefix("unencrypted:").unwrap_or(text);
+        let text = text.trim_prefix("unencrypted:");
         let decoded = base58::decode(Self::NAME, text)?;
         if let Some(pair) = decoded.strip_prefix(ED25519_PAIR_PREFIX) {
             let key = pair

@@ -183,7 +183,7 @@ fn a_socket_frame_of_octez_has_a_message_and_a_key_hash() {
         assert_eq!(hash.to_bytes(), frame[4..25]);
 
         let decoded = SignableMessage::decode(hash.curve(), frame[30..].to_vec()).unwrap();
-        assert!(matches!(decoded, SignableMessage::Consensus(operation) if operation.bls_mode()));
+        std::assert_matches!(decoded, SignableMessage::Consensus(operation) if operation.bls_mode());
     }
 }
 

@@ -128,7 +128,7 @@ fn unsafe_split_parameters_are_refused() {
     let split = |threshold, holders: &[u64]| {
         Sharing::split(&key, threshold, &holders.iter().copied().collect()).unwrap_err()
     };
-    assert!(matches!(split(2, &[0, 1, 2]), SharingError::Holders));
+    std::assert_matches!(split(2, &[0, 1, 2]), SharingError::Holders);
 
     for (threshold, count) in [
         (0, 3),
@@ -140,15 +140,12 @@ fn unsafe_split_parameters_are_refused() {
         (usize::MAX, 3),
     ] {
         let error = split(threshold, &[1, 2, 3, 4, 5][..count]);
-        assert!(
-            matches!(error, SharingError::Threshold),
-            "{threshold} of {count}"
-        );
+        std::assert_matches!(error, SharingError::Threshold, "{threshold} of {count}");
     }
 
     let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
-    assert!(matches!(
+    std::assert_matches!(
         Sharing::split(&tz1, 2, &[1, 2, 3].into()),
         Err(SharingError::Curve)
-    ));
+    );
 }

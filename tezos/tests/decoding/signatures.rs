@@ -177,7 +177,7 @@ fn registration_proofs_are_reproduced_and_are_never_messages() {
         assert_eq!(proof.to_string(), text(&entry, "proof"));
 
         let decoded = SignableMessage::decode(key.curve(), message.to_vec());
-        assert!(matches!(decoded, Err(DecodeError::Magic { .. })));
+        std::assert_matches!(decoded, Err(DecodeError::Magic { .. }));
     }
 }
 

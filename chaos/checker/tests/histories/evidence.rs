@@ -284,5 +284,5 @@ fn at_most_100_violations_are_reported() {
     let first_line = result.violations[0].lines[0];
     let event = &history.lines[first_line - 1].event;
 
-    assert!(matches!(event, Event::BecameLeader { term: 2, .. }));
+    std::assert_matches!(event, Event::BecameLeader { term: 2, .. });
 }

@@ -169,10 +169,7 @@ fn an_invalid_line_is_an_error_with_its_number() {
         let text = format!("{valid}\n\n{invalid}\n{valid}\n");
         let error = read(text.as_bytes()).unwrap_err();
 
-        assert!(
-            matches!(error, ReadError::Event { line: 3, .. }),
-            "{error:?}"
-        );
+        std::assert_matches!(error, ReadError::Event { line: 3, .. });
         assert!(error.to_string().contains("line 3"), "{error}");
         assert!(
             error.source().unwrap().to_string().contains(expected),

@@ -73,7 +73,7 @@ fn write_until_cut(
     disk.control.cut_at_op(ops);
     let writer = spawn_writer(log, policy);
     disk.control
-        .wait_for_power_cut(Duration::from_secs(60))
+        .wait_for_power_cut(Duration::from_mins(1))
         .unwrap();
     let acknowledged = writer.join().unwrap();
 

@@ -148,7 +148,7 @@ fn a_slow_fsync_persists_data_only_when_it_completes() {
 fn interrupt_slow_fsync(disk: &TestMount, skip_explicit_cut: bool) {
     let before = disk.control.stats().slowed;
     disk.control
-        .set_fsync_delay(FsyncDelay::Fixed(Duration::from_secs(3600)));
+        .set_fsync_delay(FsyncDelay::Fixed(Duration::from_hours(1)));
     let mut file = File::options()
         .append(true)
         .open(disk.path("file"))

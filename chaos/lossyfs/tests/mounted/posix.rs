@@ -169,7 +169,7 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
     let is_freed = || disk.control.stats().used_bytes == 0;
     wait_for_blocking(
         "the file's space to be freed",
-        std::time::Duration::from_secs(60),
+        std::time::Duration::from_mins(1),
         is_freed,
     )
     .unwrap();
@@ -294,13 +294,13 @@ fn a_file_lock_is_released_when_its_process_exits() {
         assert_eq!(&output, b"locked\n");
 
         let file = File::open(&target).unwrap();
-        assert!(matches!(file.try_lock(), Err(TryLockError::WouldBlock)));
+        std::assert_matches!(file.try_lock(), Err(TryLockError::WouldBlock));
 
         holder.kill().unwrap();
         holder.wait().unwrap();
         file.try_lock().unwrap();
         let second = File::open(&target).unwrap();
-        assert!(matches!(second.try_lock(), Err(TryLockError::WouldBlock)));
+        std::assert_matches!(second.try_lock(), Err(TryLockError::WouldBlock));
     }
 }
 

@@ -111,7 +111,7 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
     // The node overwrites its rollback guard in place and has reserved space for its log, so it
     // may not need a new block until its next snapshot, thousands of entries later.
-    let next_snapshot = Duration::from_secs(360);
+    let next_snapshot = Duration::from_mins(6);
     cli::dev::deadline::wait_for("a write that needs space", next_snapshot, || async {
         match disk.stats().enospcs {
             0 => Err("every write has succeeded".to_owned()),

@@ -17,7 +17,7 @@ use crate::sim::rng::{RngStream, SimRng};
 use crate::sim::theme::Theme;
 use crate::sim::time::ms;
 
-pub(super) const FAULT_DURATION: Duration = Duration::from_secs(60);
+pub(super) const FAULT_DURATION: Duration = Duration::from_mins(1);
 
 const CONGESTED_LEADER: u64 = 1;
 const DISTANT_FIRST_NODE: u64 = 16;

@@ -150,7 +150,7 @@ impl SplitArgs {
                 "keep the full key apart from the shares, and never delete it. To get a separate \
                  file with a generated password, split it again with `--key {} --whole-key \
                  NEW_FILE`",
-                file.map(shell_quote).unwrap_or_default()
+                file.map_or_default(shell_quote)
             ));
         }
         output::paragraph(&experimental_notice());

@@ -54,7 +54,7 @@ fn a_file_from_the_future_is_refused() {
     write_aged(
         &file,
         WATERMARKS,
-        now.checked_add(Duration::from_secs(900)).unwrap(),
+        now.checked_add(Duration::from_mins(15)).unwrap(),
         0,
     );
     assert!(

@@ -35,7 +35,7 @@ use crate::local::wallets::{Alias, Wallet};
 
 /// A start script can import keys and then `exec` the baker, whose process is then slightly older
 /// than its wallet.
-const STARTUP: Duration = Duration::from_secs(60);
+const STARTUP: Duration = Duration::from_mins(1);
 
 /// What a connection's bakers are judged by.
 pub(super) struct Evidence<'a> {

@@ -216,9 +216,7 @@ pub(crate) fn cluster_unreachable(
 
 /// Strips the path and any credentials from a URL.
 pub(super) fn origin(url: &str) -> String {
-    Url::parse(url)
-        .map(|url| url.origin().ascii_serialization())
-        .unwrap_or_default()
+    Url::parse(url).map_or_default(|url| url.origin().ascii_serialization())
 }
 
 fn lacks_port(url: &str) -> bool {

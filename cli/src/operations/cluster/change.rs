@@ -29,7 +29,7 @@ use crate::operations::status::wait_for_settled_status;
 use crate::ui::{Progress, Prompt, Style, Text, output};
 
 /// How long to keep watching a change that makes no progress.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

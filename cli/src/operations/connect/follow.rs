@@ -33,7 +33,7 @@ use crate::ui::output::note;
 const INTERVAL: Duration = Duration::from_secs(9);
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-const RELOAD_WAIT_MAX: Duration = Duration::from_secs(600);
+const RELOAD_WAIT_MAX: Duration = Duration::from_mins(10);
 
 pub(crate) async fn run(machine: &Machine) -> Result<()> {
     if Connection::all(machine).is_empty() {

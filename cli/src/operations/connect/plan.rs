@@ -236,9 +236,7 @@ fn run_signature_test(test: &ShellCommand) -> Option<Finding> {
 
 fn describe_baker(client: &WalletClient<'_>) -> String {
     let dir = client.wallet.dir.display();
-    let user = account(client.user)
-        .map(|account| account.name)
-        .unwrap_or_default();
+    let user = account(client.user).map_or_default(|account| account.name);
     match client.bakers.first() {
         Some(baker) => format!(
             "Your baker is {}. It runs as {user}, with the wallet {dir}.",

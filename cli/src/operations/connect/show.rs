@@ -54,8 +54,7 @@ fn describe(program: &Program) -> Text {
     let wallet = program
         .wallet
         .as_ref()
-        .map(|dir| format!(", wallet {}", dir.display()))
-        .unwrap_or_default();
+        .map_or_default(|dir| format!(", wallet {}", dir.display()));
     let subject = format!("The {role} {} (user {user}{wallet})", program.name());
 
     // A stopped signer counts as active if it will start again, so it still needs a stop command.

@@ -23,7 +23,7 @@ use crate::Result;
 use crate::local::machine::{Machine, POLL_INTERVAL};
 use crate::ui::Progress;
 
-const ATTESTATION_TIMEOUT: Duration = Duration::from_secs(60);
+const ATTESTATION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Time for a reply to reach the baker, and for the baker's request for its companion key to be
 /// granted.

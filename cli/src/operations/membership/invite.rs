@@ -24,10 +24,10 @@ use crate::operations::key::enrolled;
 use crate::operations::next_steps::{self, no_quorum};
 use crate::ui::{Prompt, Style, Text, output, prompt, terminal};
 
-const LIFETIME: Duration = Duration::from_secs(24 * 3600);
+const LIFETIME: Duration = Duration::from_hours(24);
 
 /// With `--yes`, the code alone is enough to obtain the secret keys, so it expires sooner.
-const PRECONFIRMED_LIFETIME: Duration = Duration::from_secs(3600);
+const PRECONFIRMED_LIFETIME: Duration = Duration::from_hours(1);
 
 pub(crate) struct Invite {
     /// The nodes to replace, by name, address or ID. The default is the unreachable ones.

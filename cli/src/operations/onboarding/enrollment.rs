@@ -34,7 +34,7 @@ use crate::{Result, keys_file};
 const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Roughly how long the preflight check considers a signature recent. Only the countdown uses this.
-const QUIET_PERIOD: Duration = Duration::from_secs(60);
+const QUIET_PERIOD: Duration = Duration::from_mins(1);
 
 /// Keys that are being prepared for enrollment. The old signer can keep baking in the meantime.
 ///

@@ -297,7 +297,7 @@ mod tests {
         for command in &commands {
             let action = Action::Command(command.clone());
             let outcome = rules::apply(&mut state, &Proposal { at_s: 0, action });
-            assert!(matches!(outcome, ApplyOutcome::Applied { .. }));
+            std::assert_matches!(outcome, ApplyOutcome::Applied { .. });
 
             let is_marked = state.keys.values().any(EnrolledKey::is_placeholder);
             assert_eq!(is_marked, Some(command) != commands.last());

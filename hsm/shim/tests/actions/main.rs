@@ -154,7 +154,7 @@ fn a_call_that_hangs_does_not_block_others() {
     );
 
     let mut hanging = token.start_probe(&[&READY[..], &["sign"]].concat());
-    wait_for_blocking("the hang", Duration::from_secs(60), || {
+    wait_for_blocking("the hang", Duration::from_mins(1), || {
         token.faults.calls("C_Sign") == 1
     })
     .unwrap();

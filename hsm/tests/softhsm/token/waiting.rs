@@ -9,7 +9,7 @@ use test_kit::wait_for;
 use tezos::{Curve, Digest, PublicKeyHash, Signature};
 
 /// How long a test waits for anything, on a slow machine.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns the module's key on `curve`.
 pub(crate) fn key(module: &Module, curve: Curve) -> PublicKeyHash {
@@ -60,8 +60,9 @@ pub(crate) async fn wait_until_signing(module: &Module, key: PublicKeyHash) {
     let result =
         tokio::time::timeout(WAIT_TIMEOUT, wait_for("a signature", WAIT_TIMEOUT, sign)).await;
     let status = module.status().borrow().clone();
-    assert!(
-        matches!(result, Ok(Ok(_))),
+    std::assert_matches!(
+        result,
+        Ok(Ok(_)),
         "no request was signed: {result:?}, {status:?}"
     );
 }

@@ -20,7 +20,7 @@ use crate::cluster::Context;
 use crate::peers::transport::{CallError, RequestKind};
 
 /// How long the request stays open before it is sent again.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
+const WATCH_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How many times to check the port, which the kernel may close a moment after the connection.
 const PORT_CHECKS: usize = 25;

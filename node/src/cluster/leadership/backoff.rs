@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use super::policy::{Decision, Reason};
 use crate::config::Times;
 
-const WAIT_MAX: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// A transfer can take a few levels to turn out useless.
-const MEMORY_MIN: Duration = Duration::from_secs(60);
+const MEMORY_MIN: Duration = Duration::from_mins(1);
 
 /// The transfers that this node has made.
 #[derive(Debug, Default)]

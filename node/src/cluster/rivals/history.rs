@@ -46,7 +46,7 @@ use crate::cluster::Cluster;
 use crate::hello::announcement::{Claim, LastSigned};
 use crate::hello::{SignatureRecord, SigningHistory, rotating_batch};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// How long to keep probing a node that was removed, fenced or forgotten. The 30 days are counted
 /// in minutes of uptime, because the wall clock could be wrong.

@@ -20,7 +20,7 @@ use crate::hello::VerifiedAnnouncement;
 use crate::hello::announcement::{Claim, LastSigned};
 
 /// A verdict is logged again only after it has been absent for this long.
-const QUIET_TIME: Duration = Duration::from_secs(600);
+const QUIET_TIME: Duration = Duration::from_mins(10);
 
 impl Cluster {
     /// Returns the most serious rival for each key, in descending order of severity.

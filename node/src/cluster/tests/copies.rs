@@ -119,7 +119,7 @@ async fn a_clone_of_a_running_node_is_not_trusted_r11() {
 
     // The rejection is permanent, so it holds even with no peer around to repeat it.
     let refused = DataDir::open(&copy, None).unwrap_err();
-    assert!(matches!(refused, DataDirError::Outdated(_)), "{refused}");
+    std::assert_matches!(refused, DataDirError::Outdated(_));
 
     // The second clone has a higher boot counter than the original.
     increment_boot_counter(&second_copy).unwrap();

@@ -160,7 +160,7 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     wrong_key.hello.boot.nonce = [7; 16];
     wrong_key.hello.fingerprint = world.nodes[&NodeId(2)].data_dir().identity().fingerprint();
     let trust = impostor.send_hello(&wrong_key).await;
-    assert!(matches!(trust, PeerTrust::Foreign(_)), "{trust:?}");
+    std::assert_matches!(trust, PeerTrust::Foreign(_));
 
     // The trusted boot stays trusted.
     let valid = impostor.call(
@@ -204,5 +204,5 @@ async fn a_node_does_not_forward_to_itself_r21() {
     let world = World::bootstrapped().await;
     let to_itself = world.nodes[&NodeId(1)].key_status(NodeId(1), &[], Duration::from_secs(1));
     let error = to_itself.await.unwrap_err();
-    assert!(matches!(error, CallError::NotHandled(_)), "{error}");
+    std::assert_matches!(error, CallError::NotHandled(_));
 }

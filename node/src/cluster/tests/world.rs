@@ -191,16 +191,18 @@ impl World {
 
     pub(super) async fn assert_granted(&self, level: u32, salt: u8) {
         let decision = self.request_grant(level, salt).await;
-        assert!(
-            matches!(decision, GrantDecision::Grant(_)),
+        std::assert_matches!(
+            decision,
+            GrantDecision::Grant(_),
             "expected a grant for level {level}, salt {salt}: {decision:?}"
         );
     }
 
     pub(super) async fn assert_refused(&self, level: u32, salt: u8) {
         let decision = self.request_grant(level, salt).await;
-        assert!(
-            matches!(decision, GrantDecision::Refused(_)),
+        std::assert_matches!(
+            decision,
+            GrantDecision::Refused(_),
             "expected a refusal for level {level}, salt {salt}: {decision:?}"
         );
     }

@@ -70,8 +70,8 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
             ..View::default()
         };
         let times = Times {
-            hello_interval: Duration::from_secs(600),
-            election_max: Duration::from_secs(600),
+            hello_interval: Duration::from_mins(10),
+            election_max: Duration::from_mins(10),
             ..Times::default()
         };
 

@@ -128,7 +128,7 @@ fn uncomment(line: &str) -> &str {
 }
 
 fn table_name(line: &str) -> Option<&str> {
-    let name = uncomment(line).strip_prefix('[')?.strip_suffix(']')?;
+    let name = uncomment(line).strip_circumfix('[', ']')?;
     Some(name.trim_matches(['[', ']']))
 }
 

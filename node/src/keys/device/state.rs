@@ -34,7 +34,7 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long after a failure a device gets another try, even though another node's device works.
-pub(crate) const TRIAL_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const TRIAL_AFTER: Duration = Duration::from_mins(1);
 
 /// A consensus message that a device didn't sign in time. Nodes report these to their peers.
 ///

@@ -167,7 +167,7 @@ async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
     advance(Duration::from_secs(59)).await;
     assert!(!key.is_due_for_trial());
 
-    advance(Duration::from_secs(86_400)).await;
+    advance(Duration::from_hours(24)).await;
     key.record_check(Ok(public.clone()));
     assert!(key.failure().is_some() && key.is_due_for_trial());
     key.record_signature();

@@ -93,7 +93,7 @@ fn only_one_process_at_a_time_logs_in_to_a_token_r28() {
     let command = source(dir.path());
 
     let held = node.lock_login(&token("1")).unwrap();
-    assert!(matches!(held, LoginLock::Acquired(_)));
+    std::assert_matches!(held, LoginLock::Acquired(_));
     let own = format!("process {}", std::process::id());
     match command.lock_login(&token("1")).unwrap() {
         LoginLock::HeldBy(owner) => assert_eq!(owner, own),

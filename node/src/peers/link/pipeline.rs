@@ -9,7 +9,6 @@
 //! confirm a leader by mistake. The only synthetic response is a conflict that shortens the
 //! [search for the end of the peer's log](super::log_search).
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::time::Duration;
@@ -264,7 +263,7 @@ async fn send_request(
 ///
 /// Openraft waits for each response before its next heartbeat. The copies let a high-latency peer
 /// hear from its leader as often as any other, and help TCP detect a lost packet sooner.
-async fn repeat_heartbeat(client: &RaftClient, heartbeat: Option<Request>) -> Infallible {
+async fn repeat_heartbeat(client: &RaftClient, heartbeat: Option<Request>) -> ! {
     let interval = client.clients.heartbeat;
     let started = Instant::now();
 

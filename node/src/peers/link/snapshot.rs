@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 /// The time allowed for sending and installing a snapshot.
-pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Builds the body of a snapshot message from the metadata frame and the state machine's data.
 pub fn join_snapshot(frame: &[u8], data: &[u8]) -> Option<Vec<u8>> {

@@ -62,7 +62,7 @@ fn a_delayed_hello_after_a_local_restart_is_not_a_rollback_r11() {
 
     let restarted = PeerTable::new(records, Duration::ZERO);
     let trust = receive(&restarted, early);
-    assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
+    std::assert_matches!(trust, PeerTrust::Duplicate(_));
     assert!(!restarted.is_trusted(NodeId(2)));
     assert_eq!(receive(&restarted, late), PeerTrust::Trusted);
 }
@@ -135,15 +135,12 @@ fn a_peer_that_is_too_old_is_refused_until_it_is_upgraded_r34() {
     );
 
     let trust = receive_from_version(&table, "0.9.9", 2, 7);
-    assert!(
-        matches!(&trust, PeerTrust::Foreign(reason) if reason.contains("stop all that run the old one")),
-        "{trust:?}"
-    );
+    std::assert_matches!(&trust, PeerTrust::Foreign(reason) if reason.contains("stop all that run the old one"));
     assert!(is_too_old() && !table.is_trusted(NodeId(2)));
 
     // A delayed hello must not retire a node that only needs an upgrade.
     let trust = receive_from_version(&table, "0.9.9", 2, 6);
-    assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
+    std::assert_matches!(trust, PeerTrust::Duplicate(_));
 
     assert_eq!(
         receive_from_version(&table, &supported, 3, 8),
@@ -159,5 +156,5 @@ fn a_machine_that_is_restored_with_its_old_program_is_rolled_back_r11() {
     assert_eq!(trust, PeerTrust::Trusted);
 
     let trust = receive_from_version(&table, "0.9.9", 3, 5);
-    assert!(matches!(trust, PeerTrust::RolledBack(_)), "{trust:?}");
+    std::assert_matches!(trust, PeerTrust::RolledBack(_));
 }

@@ -98,7 +98,7 @@ impl Queue {
 impl Write for &Queue {
     /// Queues one event as a single printable line, so that its fields can't forge other lines.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = event.strip_suffix(b"\n").unwrap_or(event);
+        let text = event.trim_suffix(b"\n");
         let is_plain = self.is_json || text.iter().all(|byte| (b' '..=b'~').contains(byte));
         let line = if is_plain {
             Cow::Borrowed(text)

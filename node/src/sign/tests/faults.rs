@@ -24,10 +24,7 @@ async fn a_forwarded_request_is_not_forwarded_again_r21() {
     };
 
     let reply = path.sign(request, Some(forwarded)).await;
-    assert!(
-        matches!(reply, Reply::Failed(Failed::NotLeader { .. })),
-        "{reply:?}"
-    );
+    std::assert_matches!(reply, Reply::Failed(Failed::NotLeader { .. }));
     assert_eq!(world.forwarded(), 0);
     assert_eq!(signer.signed(), 0);
 }
@@ -81,7 +78,7 @@ async fn a_lost_reply_is_a_failure_and_the_level_stays_reserved_r15() {
 
     world.set_forwarding(Hops::Whole);
     let other = world.sign(follower, &signer, attestation(10, 2)).await;
-    assert!(matches!(refusal(&other), Refusal::Conflict { .. }));
+    std::assert_matches!(refusal(&other), Refusal::Conflict { .. });
     assert_signed(&world.sign(follower, &signer, attestation(10, 1)).await);
 }
 
@@ -167,10 +164,7 @@ async fn a_node_that_lags_decides_nothing_r20() {
 
     world.reconnect(lagging);
     let reply = world.sign(lagging, &signer, attestation(10, 1)).await;
-    assert!(
-        matches!(refusal(&reply), Refusal::BelowWatermark { .. }),
-        "{reply:?}"
-    );
+    std::assert_matches!(refusal(&reply), Refusal::BelowWatermark { .. }, "{reply:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -166,22 +166,13 @@ async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
     let signature = secret.sign(granted.message());
     let signed = granted.into_signed(signature).unwrap();
     let released = replica.release(signed, deadline()).await.unwrap();
-    assert!(
-        matches!(released, ReleaseDecision::Refused(Refusal::Disabled)),
-        "{released:?}"
-    );
+    std::assert_matches!(released, ReleaseDecision::Refused(Refusal::Disabled));
 
     let granted = replica.advance(next, deadline()).await.unwrap();
-    assert!(
-        matches!(granted, GrantDecision::Refused(Refusal::Disabled)),
-        "{granted:?}"
-    );
+    std::assert_matches!(granted, GrantDecision::Refused(Refusal::Disabled));
 
     let permitted = replica.permit(operation, deadline()).await.unwrap();
-    assert!(
-        matches!(permitted, PermitDecision::Refused(Refusal::Disabled)),
-        "{permitted:?}"
-    );
+    std::assert_matches!(permitted, PermitDecision::Refused(Refusal::Disabled));
 }
 
 #[tokio::test(start_paused = true)]
@@ -371,10 +362,7 @@ async fn a_request_waits_until_the_new_leader_can_commit() {
             })
         });
     let (decision, _, _) = select_all(pending).await;
-    assert!(
-        matches!(decision, Ok(GrantDecision::Grant(_))),
-        "{decision:?}"
-    );
+    std::assert_matches!(decision, Ok(GrantDecision::Grant(_)));
 }
 
 #[tokio::test(start_paused = true)]

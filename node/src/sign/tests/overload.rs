@@ -71,7 +71,7 @@ async fn a_conflicting_request_cannot_take_over_an_attempt() {
     time_out(&world, &signer).await;
 
     let conflict = world.sign(NodeId(1), &signer, attestation(10, 2)).await;
-    assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }));
+    std::assert_matches!(refusal(&conflict), Refusal::Conflict { .. });
     assert_signed(&retry_and_resume(&world, &signer).await);
 }
 
@@ -82,10 +82,7 @@ async fn a_retry_starts_over_if_the_earlier_attempt_fails() {
     signer.set_failing(true);
 
     let reply = retry_and_resume(&world, &signer).await;
-    assert!(
-        matches!(reply, Reply::Failed(Failed::CannotSign { .. })),
-        "{reply:?}"
-    );
+    std::assert_matches!(reply, Reply::Failed(Failed::CannotSign { .. }));
     assert_eq!(signer.signed(), 2);
 }
 
@@ -113,7 +110,7 @@ async fn a_retry_is_refused_once_an_operator_has_stopped_the_message_r25() {
         if should_disable {
             assert_eq!(refusal(&reply), Refusal::Disabled);
         } else {
-            assert!(matches!(refusal(&reply), Refusal::BelowWatermark { .. }));
+            std::assert_matches!(refusal(&reply), Refusal::BelowWatermark { .. });
         }
     }
 }
@@ -130,7 +127,7 @@ async fn an_isolated_leader_lets_no_retry_take_over_r25() {
         world.cut(leader);
 
         let reply = retry_on_and_resume(&world, leader, &signer).await;
-        assert!(matches!(reply, Reply::Failed(_)), "{reply:?}");
+        std::assert_matches!(reply, Reply::Failed(_));
     }
 }
 
@@ -161,5 +158,5 @@ async fn a_retry_is_refused_once_a_redundant_baker_has_moved_on_r47() {
     request_vote(&second, Kind::Preattestation, 1).await;
 
     let reply = request_vote(&first, Kind::Attestation, 0).await;
-    assert!(matches!(refusal(&reply), Refusal::OtherBaker { .. }));
+    std::assert_matches!(refusal(&reply), Refusal::OtherBaker { .. });
 }

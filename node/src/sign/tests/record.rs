@@ -84,7 +84,7 @@ async fn watermarks_and_signatures_survive_a_cluster_wide_power_cut() {
     let first = signature(&world.send(NodeId(1), request(1)).await);
     world.cut_power(&[hsm.shared()]).await;
     let conflict = refusal(&world.send(NodeId(1), request(2)).await);
-    assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
+    std::assert_matches!(conflict, Refusal::Conflict { .. });
 
     let repeated = Reply::Signed {
         signature: first,
@@ -104,8 +104,9 @@ async fn a_lost_signature_is_replaced_by_the_first_recorded_one_r14() {
 
     hsm.set_failing(false);
     let conflict = world.sign(NodeId(2), &hsm, attestation(10, 2)).await;
-    assert!(
-        matches!(refusal(&conflict), Refusal::Conflict { .. }),
+    std::assert_matches!(
+        refusal(&conflict),
+        Refusal::Conflict { .. },
         "the level and round must stay reserved"
     );
 
@@ -131,13 +132,13 @@ async fn a_replaced_leader_releases_no_other_signature_r13() {
         hsm.resume();
     };
     let (unknown, ()) = tokio::join!(pending, cut);
-    assert!(matches!(unknown, Reply::Failed(_)), "{unknown:?}");
+    std::assert_matches!(unknown, Reply::Failed(_));
     assert_eq!(hsm.signed(), 1);
 
     let other = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
     let conflict = sign_request(&hsm.key(), attestation(10, 2));
     let conflict = refusal(&world.send(other, conflict).await);
-    assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
+    std::assert_matches!(conflict, Refusal::Conflict { .. });
 
     let winner = signature(&world.send(other, request.clone()).await);
     world.reconnect(leader);
@@ -165,10 +166,7 @@ async fn an_overtaken_grant_releases_nothing() {
         tokio::join!(later, resume).0
     };
     let (earlier, later) = tokio::join!(earlier, later);
-    assert!(
-        matches!(refusal(&earlier), Refusal::Overtaken { .. }),
-        "{earlier:?}"
-    );
+    std::assert_matches!(refusal(&earlier), Refusal::Overtaken { .. }, "{earlier:?}");
     assert_eq!(earlier.to_http().status(), 409);
     assert_signed(&later);
 }
@@ -274,14 +272,12 @@ async fn a_request_with_different_authentication_cannot_take_over_an_overdue_com
         after_ms(10, world.send(NodeId(1), original)),
         after_ms(20, async { node.disk.hold_syncs(false) }),
     );
-    assert!(
-        matches!(
-            retry,
-            Reply::Signed {
-                replayed: false,
-                ..
-            }
-        ),
+    std::assert_matches!(
+        retry,
+        Reply::Signed {
+            replayed: false,
+            ..
+        },
         "the retry takes over: {retry:?}"
     );
     assert_eq!(
@@ -327,15 +323,12 @@ async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() 
     // The signature precedes the command in the log, so it is one of the grants that the operator
     // waits for.
     assert!(outstanding < disabled.unwrap().entry.index);
-    assert!(
-        matches!(
-            retry,
-            Reply::Signed {
-                replayed: false,
-                ..
-            }
-        ),
-        "{retry:?}"
+    std::assert_matches!(
+        retry,
+        Reply::Signed {
+            replayed: false,
+            ..
+        }
     );
     assert_eq!(replica.lowest_outstanding_index(), None);
 

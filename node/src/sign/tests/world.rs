@@ -164,10 +164,7 @@ impl World {
             .replica()
             .propose(command, deadline_in_secs(5));
         let Committed { entry, outcome } = proposed.await.unwrap();
-        assert!(
-            matches!(outcome, ApplyOutcome::Applied { .. }),
-            "{outcome:?}"
-        );
+        std::assert_matches!(outcome, ApplyOutcome::Applied { .. });
         for (_, node) in self.connected() {
             let replica = node.path.replica();
             assert!(

@@ -73,10 +73,7 @@ impl Node {
             digest: Digest::of(b"a message"),
         };
         let outcome = self.apply(at.saturating_mul(6), Action::Advance(advance));
-        assert!(
-            matches!(outcome, ApplyOutcome::Granted { .. }),
-            "{outcome:?}"
-        );
+        std::assert_matches!(outcome, ApplyOutcome::Granted { .. });
     }
 
     fn set_first_level(&mut self, first_level: u32) {
@@ -90,10 +87,7 @@ impl Node {
             }),
         };
         let outcome = self.apply(first_level.saturating_mul(6), Action::Command(command));
-        assert!(
-            matches!(outcome, ApplyOutcome::Applied { .. }),
-            "{outcome:?}"
-        );
+        std::assert_matches!(outcome, ApplyOutcome::Applied { .. });
     }
 
     fn unread(&self) -> UnreadGaps {

@@ -45,7 +45,7 @@ async fn a_database_that_lost_its_vote_is_refused_r11() {
     fs::remove_dir_all(test_dir.file("db")).unwrap();
     copy(&test_dir.sibling("old"), &test_dir.file("db"));
     let error = test_dir.rollback_error();
-    assert!(matches!(error, RollbackError::OlderVote { .. }), "{error}");
+    std::assert_matches!(error, RollbackError::OlderVote { .. });
 }
 
 #[tokio::test]
@@ -65,10 +65,7 @@ async fn a_database_with_another_committed_entry_is_refused() {
     guard.write(&test_dir.file("rollback-guard")).unwrap();
 
     let error = test_dir.rollback_error();
-    assert!(
-        matches!(error, RollbackError::ReplacedEntry { .. }),
-        "{error}"
-    );
+    std::assert_matches!(error, RollbackError::ReplacedEntry { .. });
 }
 
 #[tokio::test]

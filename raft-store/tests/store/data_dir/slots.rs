@@ -138,7 +138,7 @@ async fn mirror_detects_a_directory_restored_after_a_crash_r11() {
         .unwrap()
         .open_store(&Auditor::default())
         .unwrap_err();
-    assert!(matches!(error, DataDirError::RolledBack { .. }), "{error}");
+    std::assert_matches!(error, DataDirError::RolledBack { .. });
 }
 
 #[tokio::test]

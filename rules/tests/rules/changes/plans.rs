@@ -28,10 +28,7 @@ fn a_plan_reaches_the_wanted_state_with_one_command_per_difference() {
         let plan = commands(current, &policy, enabled);
         assert_eq!(plan.len(), count, "{plan:?}");
         for command in plan {
-            assert!(matches!(
-                cluster.command(command),
-                ApplyOutcome::Applied { .. }
-            ));
+            std::assert_matches!(cluster.command(command), ApplyOutcome::Applied { .. });
         }
 
         let key = &cluster.state.keys[&hash()];

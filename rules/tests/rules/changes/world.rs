@@ -428,10 +428,7 @@ impl World {
     fn commit(&mut self, command: OperatorCommand) {
         let action = Action::Command(command);
         let outcome = rules::apply(&mut self.state, &Proposal { at_s: 0, action });
-        assert!(
-            matches!(outcome, ApplyOutcome::Applied { .. }),
-            "{outcome:?}"
-        );
+        std::assert_matches!(outcome, ApplyOutcome::Applied { .. });
     }
 }
 

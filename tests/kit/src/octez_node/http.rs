@@ -11,7 +11,7 @@ use super::{Fault, MockOctezNode};
 const RESPONSE_HEAD_BYTES: usize = 120;
 
 /// Frees the thread if a client loses its network link in the middle of a request.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub(super) fn serve(node: &MockOctezNode, listener: &TcpListener) {
     thread::scope(|scope| {

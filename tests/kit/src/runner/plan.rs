@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// The timeout for each test: twice what the search for mutants takes on a busy machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(1800);
+pub(crate) const LIMIT: Duration = Duration::from_mins(30);
 
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";

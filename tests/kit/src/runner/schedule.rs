@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use crate::process::Outcome;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const PATIENCE: Duration = Duration::from_mins(1);
 
     fn shell(name: &str, script: &str, dir: &Path) -> Test {
         let mut test = Test::new(name, "sh", ["-c", script]);

@@ -321,12 +321,9 @@ async fn one_of_two_redundant_bakers_gets_the_block_that_ends_a_gap_r24() {
         first.sign(Kind::Block, (150, 0), 1),
         second.sign(Kind::Block, (150, 0), 2)
     );
-    assert!(
-        matches!(
-            outcomes,
-            (Outcome::Signed(_), Outcome::Refused(409, _))
-                | (Outcome::Refused(409, _), Outcome::Signed(_))
-        ),
-        "{outcomes:?}"
+    std::assert_matches!(
+        outcomes,
+        (Outcome::Signed(_), Outcome::Refused(409, _))
+            | (Outcome::Refused(409, _), Outcome::Signed(_))
     );
 }

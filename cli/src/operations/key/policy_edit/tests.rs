@@ -143,10 +143,7 @@ fn an_addition_cannot_undo_a_concurrent_removal() {
         rules::apply(&mut state, &Proposal { at_s: 0, action })
     });
 
-    assert!(matches!(
-        second,
-        ApplyOutcome::Refused(Refusal::Generation { .. })
-    ));
+    std::assert_matches!(second, ApplyOutcome::Refused(Refusal::Generation { .. }));
     assert_eq!(state.keys[&key].policy.operations, [Reveal].into());
 }
 

@@ -18,7 +18,7 @@ use crate::recovery::backups;
 use crate::ui::{Progress, output, prompt};
 
 /// How long new nodes can take to become members, or to receive their next key.
-pub(crate) const ADD_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const ADD_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// New nodes usually make progress well within this time, unless a firewall is in the way.
 const FIREWALL_HINT_DELAY: Duration = Duration::from_secs(20);

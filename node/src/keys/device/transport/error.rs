@@ -15,7 +15,7 @@ pub enum UpstreamError {
     #[error("{0}")]
     NoResponse(String),
     /// The signer responded with an error or with invalid data. `status` is set only for HTTP.
-    #[error("{}{text}", status.map(|status| format!("{status}: ")).unwrap_or_default())]
+    #[error("{}{text}", status.map_or_default(|status| format!("{status}: ")))]
     Refused { status: Option<u16>, text: String },
 }
 

@@ -73,7 +73,7 @@ fn is_policy_refusal(message: &str) -> bool {
 fn client(signer: &SignerAddress) -> Result<Client, UpstreamError> {
     // Effectively disable the client's timeout, because the keystore applies its own.
     let options = Options {
-        response_timeout: Duration::from_secs(3600),
+        response_timeout: Duration::from_hours(1),
         ..Options::default()
     };
     signer

@@ -137,7 +137,7 @@ fn printable_strings(bson: &[u8]) -> String {
         .split(|byte| !(b' '..=b'~').contains(byte))
         .filter(|text| text.len() > 1)
         .collect();
-    String::from_utf8_lossy(&strings.join(&b' ')).into_owned()
+    String::from_utf8_lossy_owned(strings.join(&b' '))
 }
 
 async fn connect(signer: &SignerAddress) -> io::Result<Box<dyn Stream>> {

@@ -30,8 +30,9 @@ async fn a_key_removed_from_octez_signer_does_not_make_the_signer_unreachable() 
             signer.check(&removed).await,
             signer.public_key(removed.hash()).await.map(drop),
         ] {
-            assert!(
-                matches!(result, Err(UpstreamError::Refused { .. })),
+            std::assert_matches!(
+                result,
+                Err(UpstreamError::Refused { .. }),
                 "{curve:?}: {result:?}"
             );
         }
@@ -48,8 +49,9 @@ async fn a_signer_that_closes_every_connection_is_unreachable() {
             signer.check(&key).await,
             signer.public_key(key.hash()).await.map(drop),
         ] {
-            assert!(
-                matches!(result, Err(UpstreamError::NoResponse(_))),
+            std::assert_matches!(
+                result,
+                Err(UpstreamError::NoResponse(_)),
                 "{fault:?}: {result:?}"
             );
         }
@@ -61,14 +63,12 @@ async fn assert_403_fails_the_first_check(message: &'static str) {
     device.state().forbidden = Some(message);
 
     let result = signer.check(&key).await;
-    assert!(
-        matches!(
-            result,
-            Err(UpstreamError::Refused {
-                status: Some(403),
-                ..
-            })
-        ),
+    std::assert_matches!(
+        result,
+        Err(UpstreamError::Refused {
+            status: Some(403),
+            ..
+        }),
         "{message}: {result:?}"
     );
 }
