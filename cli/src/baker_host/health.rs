@@ -186,7 +186,7 @@ mod tests {
         let signer = "127.0.0.1:6732";
         let roster = json!({
             "nodes": [{ "name": name, "signer": signer, "ops_port": ops_port, "answers": true }],
-            "https": false, "deadline_ms": 1000, "log_format": 3, "keys": [],
+            "https": false, "deadline_ms": 1000, "log_format": 4, "active_log_format": 4, "keys": [],
         });
         let overview = json!({
             "headline": Headline::new(Outlook::Bad, "bad news", ""),

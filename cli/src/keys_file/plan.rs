@@ -202,7 +202,7 @@ mod tests {
         };
         assert_eq!(enrollment.generation, 0);
         assert_eq!(enrollment.policy.role, KeyRole::Baker);
-        assert_eq!(enrollment.policy.signatures, SignatureMode::Recorded);
+        assert_eq!(enrollment.policy.signatures, SignatureMode::Auto);
         let levels = BTreeMap::from([(ChainId::MAINNET, Level::new(7).unwrap())]);
         assert_eq!(enrollment.policy.chains, Chains::Listed(levels));
     }

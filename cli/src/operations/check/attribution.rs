@@ -181,6 +181,7 @@ mod tests {
                 "bakers": {},
                 "shared": false,
                 "signs_text": false,
+                "never_attests": false,
                 "has_no_rights": has_no_rights,
                 "attested": [],
                 "attested_s": 9000,

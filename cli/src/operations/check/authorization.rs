@@ -249,6 +249,7 @@ mod tests {
             "bakers": {},
             "shared": false,
             "signs_text": false,
+            "never_attests": false,
             "attested": [],
         });
         serde_json::from_value(key).unwrap()

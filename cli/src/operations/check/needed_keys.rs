@@ -185,6 +185,7 @@ mod tests {
                 "bakers": {},
                 "shared": false,
                 "signs_text": false,
+                "never_attests": false,
                 "attested": [],
             });
             keys.push(serde_json::from_value(key).unwrap());

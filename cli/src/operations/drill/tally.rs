@@ -265,7 +265,8 @@ mod tests {
             "nodes": [],
             "https": false,
             "deadline_ms": 2000,
-            "log_format": 3,
+            "log_format": 4,
+            "active_log_format": 4,
             "keys": [{
                 "key": KEY,
                 "role": "baker",
@@ -273,6 +274,7 @@ mod tests {
                 "bakers": {},
                 "shared": false,
                 "signs_text": true,
+                "never_attests": false,
                 "attested": attested,
                 "attested_s": 0,
             }],
