@@ -64,7 +64,7 @@ impl CompromisedNode {
                 { "fault": "keystore", "error": TEXT },
                 { "fault": "certificate", "path": TEXT, "hours": 100 },
             ],
-            "unsigned": [{ "last": last, "asked": self.key, "generation": 1, "kind": "block", "in_a_row": 9, "levels": [] }],
+            "unsigned": [{ "last": last, "asked": self.key, "generation": 1, "kind": "block", "in_a_row": 9, "levels": [], "attribution": "accepted", "streak_age_s": 0 }],
         });
         hello
             .raw_extensions

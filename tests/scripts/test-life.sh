@@ -58,7 +58,7 @@ set_ping_url() { # set_ping_url SECRET
 }
 
 rotate_stolen_keys() {
-	local stolen old
+	local stolen
 	stolen=$(baking_keys)
 	follow n1 key-rotation 'quorate key rotate'
 
@@ -75,7 +75,7 @@ rotate_stolen_keys() {
 	on n2 'quorate status --json | grep -qv baker_not_ready'
 
 	wait_for_level $(($(activation_level) + 1))
-	for old in $stolen; do follow n1 key-rotation 'quorate key disable' "s/KEY/$old/"; done
+	follow n1 key-rotation 'quorate key disable' "s/KEY COMPANION/${stolen//$'\n'/ }/"
 }
 
 start_octez_node() {

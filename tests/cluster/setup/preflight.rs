@@ -178,7 +178,7 @@ fn only_key_commands_continue_after_a_recent_signature_r42() {
     let expected = Expected {
         guided: refused,
         cluster_recover: refused,
-        key_commands: Warned("this key signed"),
+        key_commands: Warned("the chain shows that"),
     };
     check_entry_points(&site, |is_on| site.set_attested(is_on), &expected);
 }
