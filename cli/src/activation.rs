@@ -412,8 +412,13 @@ impl Preflight {
         let mut chains = ChainViews::new();
         for octez_node in &self.octez_nodes {
             let (view, result) = octez_node.view(keys).await;
-            // Read the keys after the chain, so that their watermarks cover our own attestations.
-            let state = to_state(&self.node.keys().await?);
+            // Read the keys after the chain, so that their watermarks cover our own attestations. Only a
+            // key command may ignore those: to a recovery, they show that the old cluster is alive.
+            let state = if self.entry_point == EntryPoint::KeyCommand {
+                to_state(&self.node.keys().await?)
+            } else {
+                State::default()
+            };
 
             let chain = octez_node.chain();
             hazards.extend(probes::chain(chain, &view, result.err(), &state));

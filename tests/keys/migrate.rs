@@ -224,7 +224,7 @@ async fn a_key_without_watermarks_starts_above_the_head() {
     let no_node = format!("http://127.0.0.1:{}", world.port(1));
 
     for (head, expected) in [
-        (synced.clone(), "is on chain"),
+        (format!("mainnet={synced}"), "is on chain"),
         (format!("{CHAIN}={behind}"), "is not synced"),
         (format!("{CHAIN}={old}"), "this machine's clock"),
         (format!("{CHAIN}={ahead}"), "this machine's clock"),

@@ -60,7 +60,7 @@ fn check_lists_the_most_severe_problem_first_r24() {
         1,
         "check",
         "key_needed",
-        "cycle 9 on, your baker needs $OTHER, which is not enrolled",
+        "cycle 9 on, your baker $BAKER needs $OTHER, which is not enrolled",
     );
 
     site.kill(3);

@@ -34,7 +34,7 @@ impl TwoBakers {
     async fn start(program: PathBuf) -> Self {
         let chain = MockOctezNode::start(CHAIN, 100);
         chain.facts().has_empty_blocks = true;
-        let curves = [Curve::Ed25519, Curve::Bls12_381, Curve::Ed25519];
+        let curves = [Curve::Bls12_381, Curve::Bls12_381, Curve::Ed25519];
         let secrets = curves.map(|curve| SecretKey::generate(curve).unwrap());
         let plan = Plan {
             program,
