@@ -277,8 +277,6 @@ impl KeyChange {
             let config = Config::load(file)?;
             let head = OptionFuture::from(head.map(TypedAddress::resolve_or_assume)).await;
             let plan = async || Resumption::plan(&config, &node, head.as_ref(), &current).await;
-            // Refuse before the operator has been asked anything.
-            plan().await?;
 
             let enables = Vec::from_iter(current.iter().map(enable_command));
             let warnings = warnings::caused_by(&reports, &enables);
@@ -297,6 +295,8 @@ impl KeyChange {
                 .with_octez_nodes(head.as_slice());
             let mut clearance = preflight
                 .clear_with_prompt(&self.keys, async || {
+                    // Refuse before asking, but after the search for another signer, which matters more.
+                    plan().await?;
                     self.prompt.confirm_despite(&warnings, &question)
                 })
                 .await?;
