@@ -111,7 +111,12 @@ pub(super) fn watched_bakers<'k>(
             *main_key = key;
         }
     }
-    bakers.retain(|address, _| tallies.bakers.get(address).is_some_and(|it| !it.has_left));
+    bakers.retain(|address, _| {
+        tallies
+            .bakers
+            .get(address)
+            .is_some_and(|baker| !baker.has_left)
+    });
     bakers
 }
 

@@ -18,7 +18,7 @@ pub(super) fn keys_deleted_everywhere(cluster: &Cluster) -> BTreeSet<PublicKeyHa
     for id in view.members.keys().filter(|id| view.own_id != Some(**id)) {
         let peer = view.peers.get(id);
         let diagnostics = peer.and_then(|peer| peer.trusted_extensions()?.diagnostics.as_ref());
-        deleted.retain(|key| diagnostics.is_some_and(|it| it.deleted_keys.contains(key)));
+        deleted.retain(|key| diagnostics.is_some_and(|report| report.deleted_keys.contains(key)));
     }
     deleted
 }

@@ -187,7 +187,12 @@ fn bakers_to_refresh(
 
     watched_bakers(keys, tallies)
         .into_keys()
-        .filter(|address| tallies.bakers.get(address).is_some_and(|it| is_due(it)))
+        .filter(|address| {
+            tallies
+                .bakers
+                .get(address)
+                .is_some_and(|baker| is_due(baker))
+        })
         .collect()
 }
 
@@ -225,7 +230,7 @@ fn link_intended_keys(tallies: &mut Tallies, keys: &[KeyActivity], named: &Named
         let is_linked = tallies
             .keys
             .get(&key.hash)
-            .is_some_and(|it| is_confirmed(it));
+            .is_some_and(|tally| is_confirmed(tally));
         key.is_expected_to_bake() && (is_linked || named.by_key.contains_key(&key.hash))
     });
     let fallback = named.configured.filter(|_| !has_key_with_baker);
@@ -235,7 +240,7 @@ fn link_intended_keys(tallies: &mut Tallies, keys: &[KeyActivity], named: &Named
             tallies
                 .bakers
                 .get(address)
-                .is_some_and(|it| !it.keys.is_empty())
+                .is_some_and(|baker| !baker.keys.is_empty())
         };
         let intended = named.by_key.get(&key.hash).copied().or(fallback);
         if let Some(tally) = tallies.keys.get_mut(&key.hash)
