@@ -37,7 +37,7 @@ pub(crate) use self::hazard::Hazard;
 pub(crate) use self::policy::EntryPoint;
 use self::policy::{Operator, Response};
 use crate::Result;
-use crate::keys_file::plan::to_state;
+use crate::key_policy::plan::to_state;
 use crate::local::AdminClient;
 use crate::local::old_signer::{self, LocalNode, OldSigner};
 use crate::recovery::{OldCluster, unfinished};

@@ -7,6 +7,7 @@ mod activation;
 pub mod baker_host;
 pub mod commands;
 pub mod dev;
+pub mod key_policy;
 pub mod keys_file;
 pub mod local;
 pub mod migrate;

@@ -12,6 +12,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod recovery_files;
+pub mod stopped_node;
 pub(crate) mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use node::admin::{ExportedKey, KeyReports, WatermarkExport};
 use node::exit::{Exit, ExitError};
 use node::facts::NodeNames;
-use raft_store::audit::Auditor;
-use raft_store::data_dir::DataDir;
-use raft_store::identity::ClusterState;
-use raft_store::state_machine::StateMachine;
 use rules::change::handover::is_newer_watermark;
 use rules::change::recovery::RecoveredKey;
 use rules::command::{Enrollment, IMPORTS_MAX, ImportedWatermark};
@@ -495,31 +492,4 @@ impl FirstLevels {
                 ))
             })
     }
-}
-
-/// Exports the watermarks from the disk of a permanently stopped node.
-///
-/// This applies the whole log, including entries that may never have been committed, because a
-/// watermark that is too high is safe.
-pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport> {
-    let ClusterState::Bound(binding) = data_dir.cluster() else {
-        return Err(ExitError::failed(format!(
-            "{}: this node does not belong to a cluster",
-            data_dir.path().display()
-        )));
-    };
-
-    let log = data_dir.open_store(&Auditor::default())?;
-    let reader = StateMachine::open(log.clone())
-        .map_err(ExitError::from_storage)?
-        .reader();
-    let (state, applied) = reader
-        .state_including_uncommitted(&log)
-        .map_err(ExitError::from_storage)?;
-
-    let origin = (binding.cluster_id, binding.me);
-    Ok(WatermarkExport {
-        from_disk: true,
-        ..WatermarkExport::from_state(&state, applied, origin, data_dir.peer_records())
-    })
 }

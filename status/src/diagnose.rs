@@ -12,6 +12,7 @@ pub(crate) mod attestations;
 pub(crate) mod bakers;
 mod balancers;
 mod delegate;
+mod faults;
 mod hosts;
 mod keys;
 mod lifecycle;
@@ -28,6 +29,7 @@ mod rights;
 mod settings;
 mod shares;
 mod storage;
+mod upkeep;
 
 use std::collections::BTreeSet;
 
@@ -50,7 +52,7 @@ pub(crate) fn diagnose(facts: &IndexedFacts<'_>) -> Vec<Problem> {
     if facts.me.is_none() {
         let mut problems = vec![lifecycle::no_cluster(facts)];
         for fault in &facts.faults {
-            problems.push(settings::fault_problem(facts, fault, &["this node"]));
+            problems.push(faults::to_problem(facts, fault, &["this node"]));
         }
         return problems;
     }
@@ -138,7 +140,9 @@ fn diagnose_running_cluster(
         problems.extend(bakers::diagnose(facts));
     }
 
+    problems.extend(faults::diagnose(facts));
     problems.extend(settings::diagnose(facts));
+    problems.extend(upkeep::diagnose(facts));
     problems.extend(shares::diagnose(facts));
     problems.extend(policies::diagnose(facts));
     problems

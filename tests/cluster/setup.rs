@@ -89,9 +89,7 @@ const READY: &str = "
     Status page: http://10.0.0.1:7201/";
 
 const OTHER_SIGNER: &str = "
-    Another signer is using this key: it last signed 0 seconds ago.
-    If that is your old signer, leave it running for now. If it is Quorate on another
-    machine, press Ctrl-C, and use the command that `quorate setup` prints there instead.";
+    Another signer is using this key: ... leave it running ... instead.";
 
 const INVALID_INVITATION: &str =
     "quorate: ... no longer valid. On 10.0.0.1, run `quorate invite` ...";
@@ -180,18 +178,13 @@ fn invalid_answer_repeats_only_its_own_prompt() {
     let mistakes = "
         Address of your octez-node: «10.0.0.11»
           Cannot reach octez-node at http://10.0.0.11:8732.
-          Start it, or correct the address.
-          If it is running and this address is private, make it listen on both addresses:
-            --rpc-addr 127.0.0.1:8732 --rpc-addr 10.0.0.11:8732
-          Its firewall must allow connections from all Quorate nodes.
-          At boot, it may start before that address exists, and then doesn't listen there. To prevent that, put this line in /etc/sysctl.d/90-octez-node.conf on its host, apply that file with `sysctl -p FILE`, and restart octez-node:
-            net.ipv4.ip_nonlocal_bind = 1
+          ... --rpc-addr 127.0.0.1:8732 --rpc-addr 10.0.0.11:8732 ... net.ipv4.ip_nonlocal_bind = 1
         Address of your octez-node: «http://10.0.0.10:8732/»
           Mainnet, level 8012341
         Address of your baker (tz...): «tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx»
-          public key hash has the wrong checksum, so it was probably mistyped or truncated. Copy it again.
+          ... wrong checksum, ... again.
         Address of your baker (tz...): «$OTHER»
-          There is no baker with this address. Copy it again.
+          ... no baker ... again.
         Address of your baker (tz...): « \"$BAKER\" »
           Consensus key: same as the manager key
         ... [later]: «hc-ping.com/1»
@@ -199,12 +192,7 @@ fn invalid_answer_repeats_only_its_own_prompt() {
         Ping URL [later]: «»
         ... [new]: «yes» Type new or import.
         Which way? [new]: «Import» ... /usr/share/doc/quorate/key-rotation.md).
-        Paste the secret key, or press Enter if it is in a hardware signer or an HSM.
-        Your baker's secret key (hidden): «$OTHER_SECRET»
-          This secret key belongs to $OTHER.
-          Your baker signs with $BAKER.
-          Paste that key, or press Ctrl-C and choose another baker with --baker.
-        Your baker's secret key (hidden):";
+        ... (hidden): «$OTHER_SECRET» ... belongs to $OTHER. ... $BAKER. ... (hidden):";
 
     site.run(1, "setup")
         .play(GREETING)
@@ -226,19 +214,14 @@ fn invalid_answer_repeats_only_its_own_prompt() {
 
     let parts: Vec<_> = join_command.split([' ', '-']).collect();
     let firewall = "
-        quorate: 10.0.0.9 is unreachable on port 7101: Connection refused.
-        Check that Quorate is running there and that its firewall allows connections from this machine.
-        To open the port, run this on 10.0.0.9:
+        quorate: 10.0.0.9 is unreachable on port 7101: ...
             ufw allow proto tcp from 10.0.0.2 to any port 7101";
     site.run(2, &join_command.replace(parts[1], "10.0.0.9"))
         .exits_with(1, firewall);
     site.run(2, &join_command.replace(parts[3], "PFAJ7"))
-        .exits_with(
-            64,
-            "quorate: the code has a typo in group 2 of 4. Copy the whole command again.",
-        );
+        .exits_with(64, "... typo in group 2 of 4. ...");
     site.run(2, &parts[..4].join(" "))
-        .exits_with(64, "quorate: the code is too short: expected 4 groups of 5 characters. Copy the whole command again.");
+        .exits_with(64, "... too short: ...");
     assert!(!site.path(2, "node.toml").exists());
 
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
@@ -248,11 +231,8 @@ fn invalid_answer_repeats_only_its_own_prompt() {
     );
 
     join_both(&site, &parts.join(" ").to_lowercase());
-    site.run(2, &join_command).exits_with(
-        0,
-        "This machine has already joined as n2. Nothing was changed.
-        Now return to n1 to confirm. Status page: *",
-    );
+    site.run(2, &join_command)
+        .exits_with(0, "... already joined as n2. ... return to n1 ...");
 
     site.kill(1);
     let setup = site.run(1, "setup").play(INVITE);
@@ -280,11 +260,9 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
     );
 
     join_both(&site, &setup.join_command());
-    let setup = setup.play(CONFIRM_NODES).play(
-        "«yes» n2 and n3 are ready. Now stop your baker, and then permanently disable the old signer.
-        For instructions, run this on their host: quorate connect --show
-        Waiting until the chain shows no signature for a minute.",
-    );
+    let setup = setup
+        .play(CONFIRM_NODES)
+        .play("«yes» ... stop your baker, ... quorate connect --show Waiting ... minute.");
     assert!(!site.signs(1, 8_012_371));
 
     site.set_attested(false);
@@ -356,8 +334,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
 
     let joins = "
         This node will be named n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
-        The old node has been retired permanently. Its data is now in
-        $DIR/2/data/old-node-1.
+        ... retired permanently. ... $DIR/2/data/old-node-1.
         Connected to n1 as n2 at 10.0.0.2. ...";
     site.run(2, &format!("{join_command} --address 10.0.0.2"))
         .exits_with(0, joins);

@@ -1,5 +1,6 @@
 //! The faults that the [nemesis](super::nemesis) injects, and the helpers that they share.
 
+pub mod clocks;
 pub mod crashes;
 pub mod disks;
 pub mod elections;

@@ -9,7 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::byzantine;
 use super::fault_point::FaultPoint;
-use super::faults::{crashes, disks, elections, network, partial_failure, restarts, signers};
+use super::faults::{
+    clocks, crashes, disks, elections, network, partial_failure, restarts, signers,
+};
 use super::host::Crash;
 use super::network::Machine;
 use super::operator::{MembershipChanger, Operator};
@@ -158,7 +160,7 @@ impl Nemesis {
                 }
             }
             Fault::Signers => signers::misbehave(world, machine, &mut rng),
-            Fault::ClockJump => signers::clock_jump(world, &mut rng),
+            Fault::ClockJump => clocks::jump(world, &mut rng),
             Fault::OperatorCommand => self.operator.send_random_command().await,
         }
     }

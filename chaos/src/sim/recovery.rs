@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
-use cli::recovery::{FirstLevels, MARGIN, OldCluster, export_disk};
+use cli::recovery::stopped_node::export_disk;
+use cli::recovery::{FirstLevels, MARGIN, OldCluster};
 use node::admin::WatermarkExport;
 use raft_store::identity::ClusterState;
 use rules::command::OperatorCommand;

@@ -14,7 +14,7 @@ use status::Rival;
 use tezos::{ChainId, PublicKeyHash};
 
 use crate::Result;
-use crate::keys_file::plan::to_state;
+use crate::key_policy::plan::to_state;
 use crate::local::AdminClient;
 
 /// Permission to change keys, together with what the preflight check has just seen.
@@ -159,7 +159,7 @@ mod tests {
     use tezos::{Curve, Level, SecretKey};
 
     use super::*;
-    use crate::keys_file;
+    use crate::key_policy;
 
     fn enroll_new_key() -> OperatorCommand {
         let secret = SecretKey::generate(Curve::Ed25519).unwrap();
@@ -167,7 +167,7 @@ mod tests {
             first_level: Level::ZERO,
         };
         let enrollment =
-            keys_file::enrollment(secret.public_key().clone(), chains, Edit::default());
+            key_policy::enrollment(secret.public_key().clone(), chains, Edit::default());
         OperatorCommand::Enroll(Box::new(enrollment))
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod authorized_key;
 mod balancer;
 mod change;
 pub(crate) mod follow;
+mod other_bakers;
 mod plan;
 mod script;
 mod second_baker;

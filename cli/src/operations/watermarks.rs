@@ -21,7 +21,7 @@ use crate::{Result, recovery};
 pub(crate) fn export_disk(data_dir: &Path) -> Result<WatermarkExport> {
     user::become_owner_of(data_dir)?;
     // We don't have that node's configuration, so we can't locate a mirror of its rollback guard.
-    let mut export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
+    let mut export = recovery::stopped_node::export_disk(&DataDir::open(data_dir, None)?)?;
     export.names = load_names(data_dir);
     Ok(export.with_threshold_records(&ThresholdKeys::load_from_data_dir(data_dir)?))
 }

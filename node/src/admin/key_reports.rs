@@ -19,7 +19,8 @@ pub(super) fn collect(admin: &Admin) -> KeyReports {
         .collect();
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();
     let records = admin.records.records();
-    let (tallies, records) = (records.tallies(), records.all());
+    let tallies = records.tallies();
+    let records = records.all();
     let owners = KeyOwners::new(&tallies, &records);
     let state = admin.cluster.replica().map(|replica| replica.state());
 

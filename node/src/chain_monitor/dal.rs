@@ -17,7 +17,8 @@ pub(super) async fn refresh(
     key: &KeyActivity,
     earliest_attestation: Option<Level>,
 ) {
-    let (node, head) = (poll.node, poll.position);
+    let node = poll.node;
+    let head = poll.position;
     let Ok(slots) = node.dal_slots(baker, head.level, head.cycle).await else {
         return;
     };

@@ -165,7 +165,8 @@ async fn read_statuses(
         .iter()
         .filter(|(_, nonce)| nonce.state != NonceState::Forfeited)
         .map(|(level, _)| *level);
-    let (node, head) = (poll.node, poll.position.level);
+    let node = poll.node;
+    let head = poll.position.level;
     let mut statuses = stream::iter(Vec::from_iter(undecided))
         .map(|level| async move { (level, node.nonce_status(level, head).await) })
         .buffered(CONCURRENT_REQUESTS);

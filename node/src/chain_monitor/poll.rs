@@ -38,7 +38,8 @@ impl Poll<'_> {
     /// Updates the chain's tally. Returns `false` if octez-node is behind its head, because the other
     /// responses would then be stale too.
     pub(super) async fn update_chain(&self, tallies: &mut Tallies) -> bool {
-        let (id, cycle) = (self.node.chain(), self.position.cycle());
+        let id = self.node.chain();
+        let cycle = self.position.cycle();
         if tallies.chain.take_if(|chain| chain.id != id).is_some() {
             for baker in tallies.bakers.values_mut() {
                 **baker = BakerTally::default();

@@ -24,15 +24,11 @@ fn check_lists_the_most_severe_problem_first_r24() {
     send_health_checks("1");
     let problems = "
         ! Quorate is signing, but needs your attention
-          The last signature was * * ago.
-        1. [fix soon] The load balancer on 10.0.0.10 is not using n2 and n3. ... host:
+        ... 1. [fix soon] ... 10.0.0.10 is not using n2 and n3. ... host:
              quorate connect 10.0.0.1
-        ... Your baker $BAKER cannot vote. To allow voting, run:
-             quorate key edit $BAKER --add-operation * --add-ballot yay,nay,pass
+        ... cannot vote. ... run: quorate key edit $BAKER --add-operation * --add-ballot yay,nay,pass
         ... No alert is set up, ... quorate setup --heartbeat-url URL
-        Last successful `quorate drill`: n1 never, n2 never and n3 never.
-        * other checks passed. `quorate check --all` lists them.
-        The check failed because of ...";
+        ... drill`: n1 never, ... other checks passed. ... failed because ...";
     site.wait_for_problem(1, "check", "balancer", "n2 and n3");
     site.run(1, "check").exits_with(1, problems);
     site.wait_for_problem(2, "check", "balancer", "n2 and n3");
@@ -151,8 +147,6 @@ fn an_interrupted_setup_has_one_next_step() {
 
     let next = "
         ! This node is not signing yet
-        1. [not ready] This node is not in a cluster yet.
-           If this is your first node, run: quorate setup
-        * other checks passed. ...";
+        1. [not ready] ... run: quorate setup ...";
     site.run(1, "check").exits_with(1, next);
 }

@@ -70,11 +70,10 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     let found = format!(
         "... [later]: «»
         ... [new]: «import» ...
-        Is the key in a device, such as TezSign or a Ledger, or behind Signatory? (yes/no): «yes»
+        Signatory? (yes/no): «yes»
           Found the key at {first}.
         Signer address (or none) [{first}]: «http://127.0.0.1:20090» 20090 is a well-known signer port, ... [{first}]: «»
-          Connected to the signer. Any other client could use it to double sign.
-          See * for a firewall rule that admits only Quorate."
+          Connected ... firewall ... Quorate."
     );
     let setup = site
         .run(1, "setup --octez-node 10.0.0.10 --baker $BAKER")

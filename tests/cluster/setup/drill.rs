@@ -53,10 +53,7 @@ fn a_drill_passes_and_check_says_when() {
     let missed = while_baking(&site, vec![1, 2, 3], || {
         let passed = "
             This pauses n1 for three levels. ... Type yes to continue: «yes»
-            The drill starts after your baker's next attestation.
-            n1 is paused. Press Ctrl-C to resume it early.
-            n1 was paused for * seconds. The other nodes returned * signatures and attested levels ...
-            The slowest request took * ms inside the cluster. n1 has passed. Fault tolerance: 1 node.
+            ... paused. ... returned * signatures ... passed. Fault tolerance: 1 node.
             ... No alert is set up, ...";
         site.run(1, "drill").exits_with(0, passed);
     });

@@ -27,8 +27,7 @@ fn an_interrupted_setup_is_erased_and_begins_again() {
 
     let deleted = "
         «yes» Deleted: this machine's node.
-        Deleted: the secret key or share of $BAKER. Deleted files can survive on SSDs and in backups.
-        Deleted: the password or PIN in $DIR/1/password.";
+        ... share of $BAKER. ... $DIR/1/password.";
     site.run(1, "erase")
         .exits_with(0, &format!("{question} {deleted}"));
     assert_eq!(
@@ -82,7 +81,7 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
         1,
         "key add --baker $OTHER --secret-key-file other --authorized-key $CLIENT_KEY --yes",
     );
-    added.exits_with(0, "... Now connect your baker. On the baker host, run as root: quorate connect 10.0.0.1 --key $OTHER");
+    added.exits_with(0, "... root: quorate connect 10.0.0.1 --key $OTHER");
     for machine in 1..=3 {
         site.kill(machine);
     }

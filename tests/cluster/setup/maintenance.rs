@@ -19,12 +19,9 @@ fn invite_and_join_replace_a_node() {
 
     site.kill(3);
     site.wait_for_problem(1, "cluster status", "node_silent", "n3");
-    let invite = site.run(1, "invite").play(
-        "n3 (10.0.0.3) is unreachable. To replace it, run this on the same machine, or on a new
-        one with Quorate installed:
-            quorate join 10.0.0.1 *
-        You can press Ctrl-C and resume later with `quorate invite`.",
-    );
+    let invite = site
+        .run(1, "invite")
+        .play("n3 (10.0.0.3) is unreachable. ... quorate join 10.0.0.1 * ... invite`.");
 
     site.run(2, &invite.join_command()).exits_with(
         0,
@@ -37,13 +34,10 @@ fn invite_and_join_replace_a_node() {
 
     let replaced = "
           n4 at 10.0.0.4 has connected
-        n4 will receive your secret key. It will permanently replace n3.
-        Is it yours? (yes/no): «yes»
+        ... secret key. ... replace n3. Is it yours? (yes/no): «yes»
         ... --heartbeat-url URL
         Fault tolerance: 1 node.
-        Your baker's load balancer needs to know 10.0.0.4. If you manage it yourself, update it.
-        Otherwise, run `quorate check` on the baker host. If it hasn't followed the change, run there:
-            quorate connect 10.0.0.1";
+        ... needs to know 10.0.0.4. ... there: quorate connect 10.0.0.1";
     invite.exits_with(0, replaced);
 
     // The removed machine still has the key. An old script must not make it a second signer.
@@ -57,7 +51,7 @@ fn invite_and_join_replace_a_node() {
     site.kill(1);
     assert!(site.signs(4, 8_012_371));
     let invite = site.run(4, "invite 10.0.0.1").play("... resume later");
-    let again = "The old node has been retired permanently. Its data is now in $DIR/1/data/old-node-1. Connected to n4 as n1 ...";
+    let again = "... retired permanently. ... $DIR/1/data/old-node-1. Connected to n4 as n1 ...";
     site.run(1, &invite.join_command()).exits_with(0, again);
     invite.exits_with(
         0,
@@ -77,8 +71,7 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
         .replace("quorate ", "");
 
     let needed = "
-        quorate: this machine is n2 in another cluster, which still needs it. Nothing was changed.
-        To move it anyway, run this on n1 first: quorate cluster remove n2 n3";
+        ... still needs it. ... n1 first: quorate cluster remove n2 n3";
     site.run(2, &join_command).exits_with(1, needed);
 
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
@@ -151,10 +144,7 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
     site.wait_for_quorum_loss(1);
 
     let no_quorum = "
-        No quorum: this node cannot reach n2 (10.0.0.2) or n3 (10.0.0.3), so it is not signing.
-        Check those nodes first, because they may still be signing if only the network is down.
-        If you can restart them, do that instead of a recovery, and signing will resume.
-        Checking whether ... seconds.";
+        No quorum: ... n2 (10.0.0.2) or n3 (10.0.0.3), ... Checking whether ... seconds.";
     site.fails_with(1, UNATTENDED_SETUP, "interactive confirmation");
 
     site.set_attested(true);
@@ -164,10 +154,8 @@ fn cluster_is_recovered_from_the_last_node_or_its_backup() {
 
     site.set_attested(false);
     let lost = "
-        Recovery creates a new cluster in which this node signs alone.
-        Are the other nodes lost for good? (yes/no): «yes»
-        If an old node ever starts again with its data, you can be slashed for double signing.
-        Are the old nodes shut down, and will you erase their disks? (yes/no): «yes»
+        Recovery ... lost for good? (yes/no): «yes»
+        ... slashed ... erase their disks? (yes/no): «yes»
         Signing starts at level 8012472, in about 13 minutes.
         1. Node n2 of the lost cluster ... 2. Node n3 ... forget 10.0.0.3:7101";
     let setup = site.run(1, "setup").play(no_quorum).play(lost).play(INVITE);

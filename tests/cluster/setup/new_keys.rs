@@ -15,8 +15,7 @@ use crate::support::world::quorate;
 
 const REMAINING_STEPS: &str = "
     All 3 nodes are ready. ... Fault tolerance: 1 node.
-    Now connect your baker. On the baker host, run as root:
-        quorate connect * --key * --key *
+    ... root: quorate connect * --key * --key *
     ... unable to return to your current one, ...
         octez-client set companion key for $BAKER to * --companion-key-pop *
         octez-client set consensus key for $BAKER to * --consensus-key-pop *

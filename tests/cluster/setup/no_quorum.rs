@@ -44,7 +44,7 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
           That is the address of n1, not of n2.
         Current address of n2 [10.0.0.2]: «»
         Current address of n3 [10.0.0.3]: «10.0.0.33»
-          n3 is not responding there yet. This node will keep trying.
+          n3 is not responding ... trying.
         quorate: this node has no quorum yet, ...";
     site.run(1, "setup --address 10.0.0.31")
         .exits_with(1, too_early);

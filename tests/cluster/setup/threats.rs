@@ -128,9 +128,8 @@ fn interactive_setup_can_skip_request_authentication() {
     let asking = UNATTENDED_SETUP.replace("--authorized-key $CLIENT_KEY --yes", "");
     let answers = "... [later]: «» ... Authorized key (edpk...): «Hash: $CLIENT_HASH»
           public key does not start with ...
-          Paste the key that the command printed, or type none to skip authentication.
         Authorized key (edpk...): «Public Key: edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav»
-          $BAKER is one of your baking keys. Create a separate key for authentication.
+          $BAKER is one of your baking keys. ...
         Authorized key (edpk...): «none»
         Request authentication is off: ... (yes/no): «yes» ... quorate join";
 

@@ -1,4 +1,4 @@
-//! Misbehaving signers and wall-clock jumps.
+//! Misbehaving signers.
 
 use std::sync::Arc;
 
@@ -29,12 +29,4 @@ pub fn misbehave(world: &Arc<World>, machine: Machine, rng: &mut SimRng) {
     end_fault_after(world, fault, rng.millis(100, 2_000), move |_world| {
         host.signers.set_behavior(SignerBehavior::Healthy);
     });
-}
-
-/// Moves all wall clocks forward or back.
-pub fn clock_jump(world: &Arc<World>, rng: &mut SimRng) {
-    let forward = rng.chance(500);
-    world.jump_clock(forward, rng.between(1, 1_000_000));
-    let fault = start_fault(world, "clock jump", &world.machines(), "the clock was set");
-    world.history.record_fault_end(fault);
 }

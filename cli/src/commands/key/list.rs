@@ -10,7 +10,7 @@ use status::KeyState;
 use tezos::Round;
 
 use crate::Result;
-use crate::keys_file::describe;
+use crate::key_policy::describe;
 use crate::local::with_node;
 use crate::operations::key::shares::experimental_notice;
 use crate::ui::{Style, Table, Text, output};

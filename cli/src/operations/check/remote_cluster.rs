@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn only_a_problem_that_is_known_to_be_another_bakers_passes_the_check() {
         let hash = |curve| PublicKeyHash::from_bytes(&[curve; PublicKeyHash::LEN]).unwrap();
-        let (our_key, our_baker, other_baker) = (hash(1), hash(2), hash(3));
+        let [our_key, our_baker, other_baker] = [1, 2, 3].map(hash);
 
         for (known_baker, about, problem_key, passes) in [
             (Some(our_baker), Some(other_baker), None, true),

@@ -1,16 +1,14 @@
-//! Chooses the wallets to connect, and judges whether this host may have other bakers.
-
-use std::path::Path;
+//! Chooses the wallets to connect.
 
 use futures_util::future::join_all;
 use node::facts::Roster;
 use tezos::PublicKeyHash;
 
+use super::other_bakers::{leaves_baker_behind, may_miss_baker};
 use crate::baker_host::client::WalletClient;
 use crate::baker_host::connection::Connection;
 use crate::baker_host::inventory::HostInventory;
 use crate::baker_host::needed_keys::find_needed_keys;
-use crate::local::wallets::{AUTHORIZED_KEY_ALIAS, SigningMethod, real_path};
 use crate::ui::{Progress, output};
 
 /// The wallets that are candidates for the cluster's keys.
@@ -81,67 +79,4 @@ async fn remove_other_networks(clients: &mut Vec<WalletClient<'_>>, roster: &Ros
         }
     }
     on_other_chain.contains(&true)
-}
-
-/// Returns whether a baker could be using a wallet that we haven't seen.
-fn may_miss_baker(
-    inventory: &HostInventory,
-    selected: &[WalletClient<'_>],
-    is_named: bool,
-) -> bool {
-    if !inventory.gaps.is_empty() {
-        return true;
-    }
-
-    // A wallet that the operator names, and that no known baker uses, must be the hidden one's.
-    let names_hidden_baker = is_named && !selected.iter().any(WalletClient::has_baker);
-    if inventory.unidentified_baker_count() > usize::from(names_hidden_baker) {
-        return true;
-    }
-
-    // A baker that runs with an empty wallet must be getting its keys from somewhere else.
-    let is_implausible = |client: &WalletClient<'_>| {
-        client.running_bakers().next().is_some()
-            && client
-                .aliases
-                .iter()
-                .all(|alias| alias.name == AUTHORIZED_KEY_ALIAS)
-    };
-    !is_named && selected.iter().any(is_implausible)
-}
-
-/// Returns whether a baker outside the `selected` wallets may depend on another signer for one of
-/// the cluster's keys.
-fn leaves_baker_behind(
-    inventory: &HostInventory,
-    connection: &Connection,
-    selected: &[WalletClient<'_>],
-) -> bool {
-    let is_selected = |dir: &Path| {
-        selected
-            .iter()
-            .any(|client| real_path(&client.wallet.dir) == real_path(dir))
-    };
-    if inventory
-        .uninspected_bakers()
-        .iter()
-        .any(|baker| !baker.wallet.as_deref().is_some_and(is_selected))
-    {
-        return true;
-    }
-
-    let frontend = connection.frontend();
-    let may_use_other_signer = |client: &WalletClient<'_>| {
-        let is_stale = client.has_stale_baker();
-        client.aliases.iter().any(|alias| {
-            connection.record.keys.contains(&alias.key)
-                && matches!(alias.signing_method, SigningMethod::Remote { .. })
-                && (is_stale || !frontend.serves(alias))
-        })
-    };
-    inventory
-        .clients()
-        .iter()
-        .filter(|client| client.is_in_use() && !is_selected(&client.wallet.dir))
-        .any(may_use_other_signer)
 }

@@ -15,8 +15,8 @@ use super::observation_period::{Notice, ObservationPeriod};
 use super::{check, pending};
 use crate::Result;
 use crate::activation::{EntryPoint, Preflight};
-use crate::keys_file::plan::{self, Step};
-use crate::keys_file::{DeclaredKey, warnings};
+use crate::key_policy::plan::{self, Step};
+use crate::key_policy::{DeclaredKey, warnings};
 use crate::local::AdminClient;
 use crate::ui::{Progress, Prompt, Style, Text, output};
 

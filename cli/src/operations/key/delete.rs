@@ -81,7 +81,12 @@ async fn find_remains(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<Rema
     let shares = responding_nodes(node.shares().await?);
     for report in node.key_status(&retired).await? {
         let name = status.node_name(report.node);
-        let shares_of = |key: &KeyStatus| shares.get(&report.node)?.holdings.get(&key.key);
+        // Without its list of shares, a node's share would look like a full key.
+        let Some(listed) = shares.get(&report.node).filter(|_| report.error.is_none()) else {
+            remains.silent.push(name);
+            continue;
+        };
+        let shares_of = |key: &KeyStatus| listed.holdings.get(&key.key);
         let has_full_key = |key: &KeyStatus| match shares_of(key) {
             Some(held) => held.has_whole_key,
             None => key.is_held(),
@@ -90,9 +95,7 @@ async fn find_remains(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<Rema
         if report.keys.iter().any(|key| shares_of(key).is_some()) {
             remains.share_holders.push(name.clone());
         }
-        if report.error.is_some() {
-            remains.silent.push(name);
-        } else if report.keys.iter().any(has_full_key) {
+        if Some(report.node) != status.me && report.keys.iter().any(has_full_key) {
             remains.holders.push(name);
         }
     }

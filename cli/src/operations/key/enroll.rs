@@ -27,8 +27,8 @@ use super::parse::KeyRef;
 use super::shares::experimental_notice;
 use super::watermark_sources::{self, WatermarkSource};
 use crate::activation::{EntryPoint, Preflight};
-use crate::keys_file::plan::{self, Step};
-use crate::keys_file::{self, describe, warnings};
+use crate::key_policy::plan::{self, Step};
+use crate::key_policy::{self, describe, warnings};
 use crate::local::AdminClient;
 use crate::local::old_signer::OldSigner;
 use crate::local::signer_files::now;
@@ -205,7 +205,7 @@ impl Enroll {
     ) -> Result<Vec<(PublicKey, Edit)>> {
         let hashes: Vec<_> = policies.iter().map(|(key, _)| key.hash()).collect();
         for (key, policy) in &mut policies {
-            keys_file::add_defaults(policy, key.hash(), reports);
+            key_policy::add_defaults(policy, key.hash(), reports);
         }
 
         let defaults = Defaults {
@@ -263,7 +263,7 @@ impl Enroll {
             enrollments.push(Enrollment {
                 generation: self.generation.unwrap_or(generation),
                 imports: gathered.imports.clone(),
-                ..keys_file::enrollment(public_key, chains, policy)
+                ..key_policy::enrollment(public_key, chains, policy)
             });
         }
         Ok(enrollments)

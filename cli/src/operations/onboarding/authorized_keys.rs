@@ -24,7 +24,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use super::baker::Baker;
 use crate::Result;
 use crate::baker_host::client::WalletClient;
-use crate::keys_file::shared_clients::unaccepted;
+use crate::key_policy::shared_clients::unaccepted;
 use crate::local::machine::Machine;
 use crate::operations::connect;
 use crate::operations::key::defaults::authorized_keys::{

@@ -29,7 +29,7 @@ use crate::operations::key::observation_period::{first_level, require_monitor};
 use crate::operations::key::parse::KeyRef;
 use crate::operations::next_steps;
 use crate::ui::{Progress, Prompt, Style, Text, output, terminal};
-use crate::{Result, keys_file};
+use crate::{Result, key_policy};
 
 const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -261,7 +261,7 @@ impl<'a> PendingEnrollment<'a> {
         for key in &self.baker.keys {
             let public_key = KeyRef::Hash(key.hash).find(&reports)?;
             let enrollment =
-                keys_file::enrollment(public_key, chains.clone(), self.policy(key, &reports));
+                key_policy::enrollment(public_key, chains.clone(), self.policy(key, &reports));
             commands.push(OperatorCommand::Enroll(Box::new(enrollment)));
         }
 
@@ -325,7 +325,7 @@ impl<'a> PendingEnrollment<'a> {
         }
 
         policy.authorized_keys = Some(self.authorized_keys.clone());
-        keys_file::add_defaults(&mut policy, key.hash, reports);
+        key_policy::add_defaults(&mut policy, key.hash, reports);
         policy
     }
 

@@ -273,7 +273,7 @@ mod tests {
     use tezos::{Curve, SecretKey};
 
     use super::*;
-    use crate::keys_file;
+    use crate::key_policy;
 
     #[test]
     fn a_placeholder_marks_the_recovery_from_its_first_command_to_its_last_r39() {
@@ -286,7 +286,7 @@ mod tests {
                 first_level: Level::ZERO,
             };
             RecoveredKey {
-                enrollment: keys_file::enrollment(public_key, chains, Edit::default()),
+                enrollment: key_policy::enrollment(public_key, chains, Edit::default()),
                 former_chains: Vec::new(),
                 enabled,
             }

@@ -10,7 +10,7 @@ use rules::state::{EnrolledKey, Policy};
 use tezos::{ChainId, Kind, LevelRound, OperationName, Round};
 
 use crate::Result;
-use crate::keys_file::describe;
+use crate::key_policy::describe;
 
 /// The generation of a key that no command has changed since its enrollment.
 const FIRST_GENERATION: u64 = 1;

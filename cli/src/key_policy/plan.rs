@@ -332,7 +332,7 @@ mod tests {
         let steps = plan(&current, &declare(&key, &format!("{MAINNET}\n{after}")));
         check(&current, &steps).unwrap();
 
-        let warnings = keys_file::warnings::caused_by(&current, [&steps[0].command]);
+        let warnings = crate::key_policy::warnings::caused_by(&current, [&steps[0].command]);
         (steps[0].description.join("\n"), warnings.join("\n"))
     }
 
