@@ -265,7 +265,7 @@ async fn a_baker_with_local_keys_migrates_votes_and_migrates_back_r42() {
     let page = include_str!("../../docs/operate/manager-operations.md");
     host.paste(&format!(
         "{}KEY={hash} PAYOUTS={other}",
-        block_after(page, "# Manager operations")
+        block_after(page, "# Voting, staking and payouts")
     ));
     for (allow, operation) in [
         ("## Vote", "cast your vote"),

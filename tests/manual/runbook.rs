@@ -28,25 +28,19 @@ fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// Returns the problem codes and the alerts of each symptom. Both must be present, even if they say
-/// "none", and an explanation must follow.
+/// Returns the problem codes and the alerts of each symptom, which an explanation must follow.
 fn symptoms() -> impl Iterator<Item = (&'static str, &'static str)> {
-    symptom_sections().chain(symptom_rows())
+    symptom_sections().chain(symptom_items())
 }
 
-fn symptom_rows() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let tables = PAGE.split("| What to do |\n|---|---|---|---|\n").skip(1);
-    let rows = tables.flat_map(|table| table.lines().take_while(|line| !line.is_empty()));
-    rows.map(|row| {
-        let cells = Vec::from_iter(row.split('|').map(str::trim));
-        let ["", _symptom, codes, alerts, advice, ""] = cells[..] else {
-            panic!("not four cells: {row}");
-        };
-        assert!(
-            ![codes, alerts, advice].contains(&""),
-            "an empty cell: {row}"
-        );
-        (codes, alerts)
+/// A list item has the symptom in bold, then its codes, its alerts or both, and then the advice.
+fn symptom_items() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let items = PAGE.split(".**\n  ").skip(1);
+    let items = items.filter(|item| item.starts_with("Code") || item.starts_with("Alert"));
+    items.map(|item| {
+        let (names, advice) = item.split_once("\n\n").unwrap();
+        assert!(advice.starts_with("  "), "no advice after {names}");
+        names.split_once("Alert").unwrap_or((names, ""))
     })
 }
 

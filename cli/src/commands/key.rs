@@ -129,7 +129,7 @@ pub(super) enum Command {
     ///
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
     /// for another signer with the same key. This requires the chain head, from `octez_node` in node.toml or
-    /// from `--head`. Only a key that can't have a period on that chain resumes immediately.
+    /// from `--head`.
     ///
     /// With several keys, none is enabled unless all of them can be.
     #[command(after_help = examples::ENABLE)]
