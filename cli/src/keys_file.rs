@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use rules::command::Edit;
 use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
-use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, PublicKeyHash};
+use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 
-use crate::key_policy::DeclaredKey;
+use crate::key_policy::{self, DeclaredKey};
 use crate::migrate::{collect_all_errors, highest};
 
 #[derive(Deserialize)]
@@ -52,7 +52,7 @@ impl RawKey {
 
         Ok(DeclaredKey {
             enabled: self.enabled.unwrap_or(true),
-            enrollment: enrollment(self.public_key, chains, policy.clone()),
+            enrollment: key_policy::enrollment(self.public_key, chains, policy.clone()),
             settings: policy,
         })
     }

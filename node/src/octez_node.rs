@@ -86,17 +86,8 @@ impl FromStr for OctezNode {
 
     /// Parses `[CHAIN=]URL`. The chain defaults to Mainnet, and the scheme to `http`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = trim(text);
-        // A URL may have `=` in its path.
-        let (chain, node) = match text.split_once('=') {
-            Some((chain, node)) if !chain.contains('/') => {
-                let chain = chain
-                    .parse()
-                    .map_err(|error| format!("{chain:?}: {error}"))?;
-                (chain, trim(node))
-            }
-            Some(_) | None => (ChainId::MAINNET, text),
-        };
+        let (chain, node) = split_chain(text)?;
+        let chain = chain.unwrap_or(ChainId::MAINNET);
         let url = if node.contains("://") {
             node.to_owned()
         } else {
@@ -118,6 +109,22 @@ impl FromStr for OctezNode {
                     .to_owned()
             })
     }
+}
+
+/// Splits `[CHAIN=]URL` into its parts.
+fn split_chain(text: &str) -> Result<(Option<ChainId>, &str), String> {
+    let text = trim(text);
+    // A URL may have `=` in its path.
+    let Some((chain, url)) = text
+        .split_once('=')
+        .filter(|(chain, _)| !chain.contains('/'))
+    else {
+        return Ok((None, text));
+    };
+    let chain = chain
+        .parse()
+        .map_err(|error| format!("{chain:?}: {error}"))?;
+    Ok((Some(chain), trim(url)))
 }
 
 impl TryFrom<String> for OctezNode {

@@ -59,6 +59,19 @@ fn a_full_key_is_not_saved_on_an_overlay_with_a_hidden_layer() {
     assert!(text.ends_with("exit 64\n0\n"), "{text}");
 }
 
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_full_key_on_a_disk_that_cannot_be_identified_causes_a_warning() {
+    let dir = directory();
+    let text = run_with_mounts(
+        dir.path(),
+        "mount -t tmpfs hidden /sys/class/block
+        quorate key split --nodes 1,2,3 --whole-key whole.key 2>&1",
+    );
+    assert!(text.contains("may not survive a reboot"), "{text}");
+    assert!(text.ends_with("exit 0\n"), "{text}");
+}
+
 /// The Raspberry Pi's "Overlay File System" would roll the node back at every boot.
 #[tokio::test]
 #[ignore = "needs user namespaces"]

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use test_kit::octez_node::Fault;
-use tezos::Curve;
+use test_kit::octez_node::{Fault, MockOctezNode};
+use tezos::{ChainId, Curve};
 
 use crate::support::bakery::Bakery;
 use crate::support::playbook::{APPLY, MIGRATE, Playbook};
@@ -75,11 +75,28 @@ async fn enable_warns_about_another_signers_attestation_but_not_about_our_own() 
 async fn enable_refuses_before_it_asks_for_confirmation() {
     let playbook = Playbook::start().await;
     playbook.succeeds(1, "key disable $KEY").await;
-    playbook.bakery.chain.facts().fault = Fault::Restarts;
 
     // Nobody answers, so a question would keep the command from exiting.
     let enable = format!("key enable {}", playbook.bakery.hash);
+    let stale = format!("{enable} --generation 1");
+    Terminal::on_node(&playbook.bakery.world, 1, &stale).exits_with(1, "... refused: ...");
+
+    playbook.bakery.chain.facts().fault = Fault::Restarts;
     Terminal::on_node(&playbook.bakery.world, 1, &enable).exits_with(1, "... `--head ...");
+}
+
+#[tokio::test]
+async fn an_octez_node_on_another_chain_cannot_skip_the_observation_period_r49() {
+    let playbook = Playbook::start().await;
+    playbook.succeeds(1, "key disable $KEY").await;
+
+    let elsewhere = MockOctezNode::start(ChainId([1, 2, 3, 4]), 100);
+    let enable = format!("key enable $KEY --head {}", elsewhere.url);
+    playbook.is_refused(1, &enable, "is on chain").await;
+
+    let enable = format!("key enable $KEY --head {}", playbook.bakery.chain.url);
+    playbook.succeeds(1, &enable).await;
+    playbook.attest(110).await.conflict();
 }
 
 #[tokio::test]

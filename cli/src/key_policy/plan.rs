@@ -83,8 +83,7 @@ pub fn check(current: &KeyReports, steps: &[Step]) -> Result<(), String> {
 
 /// Rebuilds enough of the replicated state to rehearse key commands.
 ///
-/// It assumes the newest log format, because the cluster activates a format when a command needs
-/// it. A rehearsal therefore can't tell that a node is too old for a command.
+/// It assumes the newest log format, which the cluster activates before any command.
 pub(crate) fn to_state(current: &KeyReports) -> State {
     let enrolled = current.keys.iter().filter_map(|report| {
         let enrolled = report.enrolled.as_ref()?;

@@ -29,7 +29,7 @@ pub(crate) struct NotInspected {
 }
 
 impl NotInspected {
-    pub(super) fn new(subject: impl fmt::Display, reason: impl fmt::Display) -> Self {
+    pub(crate) fn new(subject: impl fmt::Display, reason: impl fmt::Display) -> Self {
         Self {
             subject: subject.to_string(),
             reason: reason.to_string().trim_end_matches('.').to_owned(),

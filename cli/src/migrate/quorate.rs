@@ -139,7 +139,7 @@ fn stale_backup_error(file: &str, key: PublicKeyHash, watermarks: &[Watermark]) 
     format!(
         "{file}: {key} may have signed more since this backup was written; add `{}` with a level \
          that the key has not reached. If it signs on only one chain, use \
-         `--head [CHAIN=]http://127.0.0.1:8732` to get that level from your octez-node",
+         `--head http://127.0.0.1:8732` to get that level from your octez-node",
         options.join(" ")
     )
 }

@@ -41,10 +41,13 @@ pub(super) fn check_is_durable(dir: &Path) -> Result<()> {
     // An offline computer often runs a live system, whose overlay is in memory that we can't see.
     let is_overlay = risk.has_old_files;
     if risk.is_certain || is_overlay {
-        let message = format!(
-            "A {doubt}. Choose removable storage, or a directory on this machine's disk from which \
-             you then move the copy."
-        );
+        let advice = if is_overlay {
+            "Mount removable storage, a disk or a volume, and choose a directory there."
+        } else {
+            "Choose removable storage, or a directory on this machine's disk from which you then move \
+             the copy."
+        };
+        let message = format!("A {doubt}. {advice}");
         return Err(ExitError::new(Exit::Config, message));
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use rules::NodeId;
 use rules::change::{ChainViews, Intent};
 use rules::names::Address;
-use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
+use rules::state::{Chains, EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
 use serde::{Deserialize, Serialize};
 use status::{DelegateKey, KeyHistory, OwnKey, Phase};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
@@ -185,6 +185,14 @@ pub struct KeyPolicyReport {
 }
 
 impl KeyPolicyReport {
+    /// Returns the chains that the key lists. If it may sign on any, returns those with a watermark.
+    pub fn chains_in_use(&self) -> BTreeSet<ChainId> {
+        match &self.policy.chains {
+            Chains::Listed(first_levels) => first_levels.keys().copied().collect(),
+            Chains::Any { .. } => self.watermarks.iter().map(|mark| mark.chain).collect(),
+        }
+    }
+
     pub fn from_key(key: &EnrolledKey) -> Self {
         let watermarks = key.watermarks.iter().map(|((chain, kind), watermark)| {
             let (digest, signature) = watermark.granted();
@@ -347,10 +355,8 @@ impl WatermarkReport {
 pub struct ReloadResponse {
     pub keys: Vec<PublicKey>,
     /// Why configured keystores or keys cannot be used.
-    #[serde(default)]
     pub errors: Vec<String>,
     /// Why keys that were found in an HSM, but aren't listed in the configuration, can't be used.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

@@ -1,19 +1,20 @@
 //! Interprets the address of an octez-node as an operator types it, without its port or its chain.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use rules::names::Address;
-use tezos::user_input::trim;
+use tezos::ChainId;
 
-use super::{DEFAULT_PORT, OctezNode};
+use super::{DEFAULT_PORT, OctezNode, split_chain};
 use crate::exit::ExitError;
 
 /// The plausible readings of a typed address. Only the octez-node can tell which one was meant.
 #[derive(Clone, Debug)]
 pub struct TypedAddress {
+    named_chain: Option<ChainId>,
     likeliest: OctezNode,
     alternative: Option<OctezNode>,
-    names_chain: bool,
 }
 
 impl FromStr for TypedAddress {
@@ -22,7 +23,7 @@ impl FromStr for TypedAddress {
     /// Strictly, `http://host` means port 80, but most people intend the default RPC port, so both
     /// are kept.
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = trim(text);
+        let (named_chain, text) = split_chain(text)?;
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         let is_plain = !text.contains(['=', '@']) && scheme != Some("https");
         let with_default_port = Address::parse_user_input(text, DEFAULT_PORT)
@@ -38,7 +39,7 @@ impl FromStr for TypedAddress {
             (literal, None) => (literal?, None),
         };
         Ok(Self {
-            names_chain: (text.split_once('=')).is_some_and(|(chain, _)| !chain.contains('/')),
+            named_chain,
             likeliest,
             alternative,
         })
@@ -46,25 +47,25 @@ impl FromStr for TypedAddress {
 }
 
 impl TypedAddress {
-    /// Returns the reading at which an octez-node responds, with the chain that it follows. An address
-    /// that names its chain is taken as it is.
-    pub async fn resolve(&self) -> Result<OctezNode, ExitError> {
-        if self.names_chain {
-            return Ok(self.likeliest.clone());
-        }
+    /// Returns the octez-node for a command whose keys use `chains`, even if it is down.
+    ///
+    /// **Invariant:** the octez-node doesn't choose the chain, or a testnet node's head could decide
+    /// where a Mainnet key starts. It must follow the named chain, else the keys' only one, else Mainnet.
+    pub async fn for_keys_on(&self, chains: &BTreeSet<ChainId>) -> OctezNode {
+        let only_chain = chains.first().copied().filter(|_| chains.len() == 1);
+        let chain = self.named_chain.or(only_chain).unwrap_or(ChainId::MAINNET);
 
-        let found = self.likeliest.with_detected_chain().await;
-        match &self.alternative {
-            Some(alternative) if found.is_err() => alternative.with_detected_chain().await,
-            Some(_) | None => found,
+        let mut node = &self.likeliest;
+        if let Some(alternative) = &self.alternative
+            && node.header().await.is_err()
+            && alternative.header().await.is_ok()
+        {
+            node = alternative;
         }
-    }
-
-    /// Like [`Self::resolve`], for a command that decides by itself what an outage means. A recovery,
-    /// for example, needs only one of its octez-nodes.
-    pub async fn resolve_or_assume(&self) -> OctezNode {
-        let found = self.resolve().await;
-        found.unwrap_or_else(|_| self.likeliest.clone())
+        OctezNode {
+            chain,
+            ..node.clone()
+        }
     }
 }
 
@@ -72,7 +73,15 @@ impl OctezNode {
     /// Interprets an address that an operator typed, and detects the chain unless it names one.
     pub async fn from_user_input(text: &str) -> Result<Self, ExitError> {
         let address: TypedAddress = text.parse().map_err(ExitError::failed)?;
-        address.resolve().await
+        if address.named_chain.is_some() {
+            return Ok(address.for_keys_on(&BTreeSet::new()).await);
+        }
+
+        let found = address.likeliest.with_detected_chain().await;
+        match &address.alternative {
+            Some(alternative) if found.is_err() => alternative.with_detected_chain().await,
+            Some(_) | None => found,
+        }
     }
 
     async fn with_detected_chain(&self) -> Result<Self, ExitError> {
@@ -98,6 +107,7 @@ mod tests {
     fn an_address_without_a_port_can_mean_the_default_rpc_port() {
         for (text, expected) in [
             ("10.0.0.50", &["10.0.0.50:8732"][..]),
+            ("mainnet=10.0.0.50", &["10.0.0.50:8732"]),
             ("10.0.0.50:80", &["10.0.0.50:80"]),
             ("http://10.0.0.50:8732", &["10.0.0.50:8732"]),
             ("http://10.0.0.50", &["10.0.0.50", "10.0.0.50:8732"]),
@@ -117,7 +127,6 @@ mod tests {
     #[tokio::test]
     async fn a_named_chain_is_never_replaced_by_the_one_that_the_node_follows() {
         use test_kit::octez_node::MockOctezNode;
-        use tezos::ChainId;
 
         let testnet = ChainId([1, 2, 3, 4]);
         let url = MockOctezNode::start(testnet, 100).url;

@@ -26,7 +26,7 @@ pub struct Effect {
 /// Applies `commands` to a copy of the keys that they affect, and returns their combined effect on
 /// each of those keys.
 ///
-/// This assumes the newest log format, because the cluster activates one when a command needs it.
+/// This assumes the newest log format, which the cluster activates before any command.
 pub fn rehearse(state: &State, commands: &[OperatorCommand]) -> Result<Vec<Effect>, Refusal> {
     let affected = commands.iter().flat_map(OperatorCommand::affected_keys);
     let mut copy = State {

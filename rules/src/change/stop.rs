@@ -1,8 +1,7 @@
 //! Remembers why a key is disabled.
 //!
-//! The log doesn't say who disabled a key. Adding that would take a new log format, and stopping a
-//! key must neither wait for one nor rule out a rollback. The nodes therefore keep a [`StopRecord`]
-//! beside the log, which refers to the key's [generation](crate::state::EnrolledKey::generation).
+//! The log doesn't say who disabled a key, because that fact must outlive a cluster's loss of history,
+//! as no log entry can. The nodes therefore keep a [`StopRecord`] beside the log, which refers to the key's [generation](crate::state::EnrolledKey::generation).
 //!
 //! **Invariant:** every field of a record only grows, so nodes can merge their copies in any order.
 //!

@@ -134,8 +134,7 @@ impl Edit {
 
         Policy {
             role,
-            // `Recorded` is safe with any keystore and needs no newer log format. The CLI fills in
-            // `Auto` beforehand if the cluster supports it.
+            // `Recorded` is safe with any keystore. For a new key, the CLI fills in `Auto` beforehand.
             signatures: self.signatures.unwrap_or(SignatureMode::Recorded),
             kinds,
             operations: self.operations.unwrap_or_default(),

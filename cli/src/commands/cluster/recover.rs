@@ -27,7 +27,8 @@ pub(in crate::commands) struct RecoverArgs {
     watermarks: Vec<PathBuf>,
     /// Read the current level from this octez-node. Can be repeated
     ///
-    /// Defaults to `octez_node` in node.toml, unless you pass --first-level.
+    /// If the keys use several chains, put the chain's ID first, unless it is Mainnet. Defaults to
+    /// `octez_node` in node.toml, unless you pass --first-level.
     #[arg(long, value_name = "[CHAIN=]ADDRESS")]
     head: Vec<TypedAddress>,
     /// Sign nothing below this level; use this if no octez-node is available. Can be repeated
@@ -52,15 +53,19 @@ impl RecoverArgs {
         let config = Config::load(config_file)?;
 
         with_node(config_file, async |node| {
+            let files = backups::without_own(&self.watermarks, &node).await?;
+            let old = backups::read(&files)?;
+
+            let keys = old.keys.values();
+            let chains = keys.flat_map(|key| key.enrolled.chains_in_use()).collect();
             let mut octez_nodes =
-                join_all(self.head.iter().map(TypedAddress::resolve_or_assume)).await;
+                join_all(self.head.iter().map(|head| head.for_keys_on(&chains))).await;
             if octez_nodes.is_empty() && self.first_level.is_empty() {
                 octez_nodes.extend(config.octez_node.clone());
             }
 
-            let files = backups::without_own(&self.watermarks, &node).await?;
             let recovery = ManualRecovery {
-                old: backups::read(&files)?,
+                old,
                 octez_nodes,
                 given_levels: self.first_level,
                 margin: self.margin,

@@ -30,8 +30,7 @@ pub(in crate::commands) struct EnrollArgs {
     /// Start signing 30 levels above the head of this octez-node
     ///
     /// Stop the old signer first. The nodes watch for it in the meantime, so node.toml must have an
-    /// `octez_node` for the same chain. To insist on a chain, put its ID first:
-    /// `--head NetX...=http://127.0.0.1:8732`.
+    /// `octez_node` for the same chain.
     ///
     /// Default for new keys: `octez_node` in node.toml, unless another option sets the first level.
     #[arg(
@@ -95,7 +94,8 @@ impl EnrollArgs {
 
         with_node(config_file, async |node| {
             if let Some(head) = &self.head {
-                enroll.head = Some(head.resolve_or_assume().await);
+                let monitored = config.monitored_chain().into_iter().collect();
+                enroll.head = Some(head.for_keys_on(&monitored).await);
             }
             let enrolled = enroll.run(&config, &node).await?;
             if self.json {

@@ -35,6 +35,7 @@ pub(crate) fn check(report: &mut Report, machine: &Machine) {
     let bypasses = signers
         .iter()
         .filter_map(|signer| used_directly(signer, &survey));
+    let bypasses = bypasses.chain(survey.unlisted.iter().map(Finding::unlisted));
     let unknown = bakers_with_unknown_wallets(&survey);
     if unknown.is_empty() {
         report.record_search(

@@ -21,6 +21,7 @@ use crate::local::listing::Listing;
 use crate::local::machine::Machine;
 use crate::local::octez::owner;
 use crate::local::old_signer::{self, DetectedSigner, LocalNode, stored_keys};
+use crate::local::shell_command::NotInspected;
 use crate::local::shell_command::ShellCommand;
 use crate::local::wallets::{Alias, SigningMethod, Wallet};
 
@@ -228,6 +229,11 @@ fn unreadable(wallet: &Wallet) -> Finding {
 fn check_backups(report: &mut Report, wallet: &Wallet, keys: &KeyLookups) {
     let mut listing = Listing::default();
     for backup in wallet.backups(&mut listing) {
+        if backup.aliases().is_none() {
+            let gap = NotInspected::new(backup.dir.display(), "its keys can't be read");
+            report.add(Finding::unlisted(&gap));
+        }
+
         let has_secret_key = keys
             .enrolled
             .iter()

@@ -275,7 +275,9 @@ impl KeyChange {
             }
 
             let config = Config::load(file)?;
-            let head = OptionFuture::from(head.map(TypedAddress::resolve_or_assume)).await;
+            let policies = self.keys.iter().filter_map(|key| reports.enrolled(*key));
+            let chains = policies.flat_map(KeyPolicyReport::chains_in_use).collect();
+            let head = OptionFuture::from(head.map(|head| head.for_keys_on(&chains))).await;
             let plan = async || Resumption::plan(&config, &node, head.as_ref(), &current).await;
 
             let enables = Vec::from_iter(current.iter().map(enable_command));
@@ -293,23 +295,44 @@ impl KeyChange {
             let mut preflight = self
                 .preflight(&config, intent)?
                 .with_octez_nodes(head.as_slice());
-            let mut clearance = preflight
-                .clear_with_prompt(&self.keys, async || {
-                    // Refuse before asking, but after the search for another signer, which matters more.
-                    plan().await?;
-                    self.prompt.confirm_despite(&warnings, &question)
-                })
-                .await?;
+            let mut clear = async || -> Result<_> {
+                let mut clearance = preflight.clear(&self.keys).await?;
+                let resumption = plan().await?;
+                self.check_none_is_refused(&node, &resumption.commands)
+                    .await?;
+                preflight
+                    .review(&mut clearance, &resumption.commands)
+                    .await?;
+                Ok((clearance, resumption))
+            };
 
-            // The prompt may have been open for a long time, so read the chain head again.
-            let resumption = plan().await?;
-            preflight
-                .review(&mut clearance, &resumption.commands)
-                .await?;
+            let mut cleared = clear().await?;
+            self.prompt.confirm_despite(&warnings, &question)?;
+            // The prompt may have been open for a long time, so look at everything again.
+            if self.prompt.is_attended() {
+                cleared = clear().await?;
+            }
+
+            let (clearance, resumption) = cleared;
             let change = self.commit(&node, &clearance, resumption.commands).await?;
             resumption.notices.iter().for_each(Notice::print);
             Ok(change)
         })
+    }
+
+    async fn check_none_is_refused(
+        &self,
+        node: &AdminClient,
+        commands: &[OperatorCommand],
+    ) -> Result<()> {
+        let state = to_state(&node.keys().await?);
+        for &key in &self.keys {
+            let own = commands.iter().filter(|command| command.key() == Some(key));
+            if let Err(refusal) = change::rehearse(&state, &Vec::from_iter(own.cloned())) {
+                return Err(self.naming(key, nothing_changed(explain_refusal(&refusal))));
+            }
+        }
+        Ok(())
     }
 
     /// Commits the commands once all of them have passed their review.
@@ -321,13 +344,7 @@ impl KeyChange {
     ) -> Result<ChangeOutput> {
         // The review reports a refusal too, but can't say which key it is about.
         if self.keys.len() > 1 {
-            let state = to_state(&node.keys().await?);
-            for &key in &self.keys {
-                let own = commands.iter().filter(|command| command.key() == Some(key));
-                if let Err(refusal) = change::rehearse(&state, &Vec::from_iter(own.cloned())) {
-                    return Err(self.naming(key, nothing_changed(explain_refusal(&refusal))));
-                }
-            }
+            self.check_none_is_refused(node, &commands).await?;
         }
 
         let keys = Vec::from_iter(commands.iter().filter_map(OperatorCommand::key));

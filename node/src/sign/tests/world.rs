@@ -131,7 +131,7 @@ impl World {
     }
 
     /// Commits a command and waits until every connected node has applied it.
-    /// Like a real node, it first activates the log format that the command needs.
+    /// It first activates the log format that the command needs.
     pub(crate) async fn command(&self, command: OperatorCommand) {
         if let OperatorCommand::Enroll(enrollment) = &command
             && enrollment.policy.signatures == SignatureMode::Auto

@@ -14,7 +14,8 @@ use tezos::PublicKey;
 
 use super::{Contribution, raise_doubt};
 use crate::Result;
-use crate::local::octez::{is_owned_by_root_or, owner};
+use crate::local::listing::Listing;
+use crate::local::octez::{Survey, is_owned_by_root_or, owner};
 use crate::local::wallets::Wallet;
 use crate::operations::key::parse;
 use crate::operations::onboarding::baker::Baker;
@@ -41,7 +42,11 @@ pub(super) fn adopt(
         .collect();
     let mut candidates = read_candidates(named.iter().cloned())?;
     if candidates.is_empty() {
-        let wallets = Wallet::discover().into_iter();
+        let mut listing = Listing::default();
+        let wallets = Wallet::search(&Survey::visible().programs, &mut listing).into_iter();
+        if let Some(gap) = listing.not_inspected() {
+            output::warning(&gap.to_string());
+        }
         candidates = read_candidates(wallets.filter(|wallet| lists_baking_key(wallet, baker)))?;
     }
 
