@@ -93,10 +93,19 @@ async fn an_octez_node_on_another_chain_cannot_skip_the_observation_period_r49()
     let elsewhere = MockOctezNode::start(ChainId([1, 2, 3, 4]), 100);
     let enable = format!("key enable $KEY --head {}", elsewhere.url);
     playbook.is_refused(1, &enable, "is on chain").await;
+    let enable = format!("key enable $KEY --head {}", elsewhere.head());
+    playbook.is_refused(1, &enable, "doesn't sign on").await;
 
     let enable = format!("key enable $KEY --head {}", playbook.bakery.chain.url);
     playbook.succeeds(1, &enable).await;
     playbook.attest(110).await.conflict();
+
+    // Such a key's first level also applies to Mainnet, wherever it has signed so far.
+    playbook.succeeds(1, "key disable $KEY").await;
+    playbook
+        .succeeds(1, "key edit $KEY --any-chain-from 200")
+        .await;
+    playbook.is_refused(1, &enable, "is on chain").await;
 }
 
 #[tokio::test]

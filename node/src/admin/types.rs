@@ -185,11 +185,12 @@ pub struct KeyPolicyReport {
 }
 
 impl KeyPolicyReport {
-    /// Returns the chains that the key lists. If it may sign on any, returns those with a watermark.
-    pub fn chains_in_use(&self) -> BTreeSet<ChainId> {
+    /// Returns the chains whose head may decide where the key starts. A key for any chain has one first
+    /// level for all of them, which must be safe on Mainnet.
+    pub fn expected_chains(&self) -> BTreeSet<ChainId> {
         match &self.policy.chains {
             Chains::Listed(first_levels) => first_levels.keys().copied().collect(),
-            Chains::Any { .. } => self.watermarks.iter().map(|mark| mark.chain).collect(),
+            Chains::Any { .. } => BTreeSet::from([ChainId::MAINNET]),
         }
     }
 

@@ -33,7 +33,7 @@ fn setup_until_invitation(site: &Site) -> Terminal {
         Directory for the copy: «$DIR/usb» warning: ... afterward.";
     let save = "
         This enrolls ... consensus key *
-        The password needs at least 12 characters, of which 6 are different.
+        The password needs at least 12 characters, including 6 different ones.
         Choose a password for the new keys: «correct horse battery»
         Repeat the password: «correct horse» The passwords differ. Try again.
         Choose a password for the new keys: «correct horse battery»

@@ -27,7 +27,7 @@ pub(in crate::commands) struct RecoverArgs {
     watermarks: Vec<PathBuf>,
     /// Read the current level from this octez-node. Can be repeated
     ///
-    /// If the keys use several chains, put the chain's ID first, unless it is Mainnet. Defaults to
+    /// For a testnet, put its chain ID first, unless the keys list only that chain. Defaults to
     /// `octez_node` in node.toml, unless you pass --first-level.
     #[arg(long, value_name = "[CHAIN=]ADDRESS")]
     head: Vec<TypedAddress>,
@@ -57,7 +57,9 @@ impl RecoverArgs {
             let old = backups::read(&files)?;
 
             let keys = old.keys.values();
-            let chains = keys.flat_map(|key| key.enrolled.chains_in_use()).collect();
+            let chains = keys
+                .flat_map(|key| key.enrolled.expected_chains())
+                .collect();
             let mut octez_nodes =
                 join_all(self.head.iter().map(|head| head.for_keys_on(&chains))).await;
             if octez_nodes.is_empty() && self.first_level.is_empty() {

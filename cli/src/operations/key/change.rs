@@ -276,7 +276,9 @@ impl KeyChange {
 
             let config = Config::load(file)?;
             let policies = self.keys.iter().filter_map(|key| reports.enrolled(*key));
-            let chains = policies.flat_map(KeyPolicyReport::chains_in_use).collect();
+            let chains = policies
+                .flat_map(KeyPolicyReport::expected_chains)
+                .collect();
             let head = OptionFuture::from(head.map(|head| head.for_keys_on(&chains))).await;
             let plan = async || Resumption::plan(&config, &node, head.as_ref(), &current).await;
 

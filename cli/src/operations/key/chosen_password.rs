@@ -68,7 +68,7 @@ fn check_strength(password: Password, purpose: Purpose) -> Result<Password> {
 }
 
 fn rule() -> String {
-    format!("at least {LENGTH_MIN} characters, of which {DISTINCT_CHARACTERS_MIN} are different")
+    format!("at least {LENGTH_MIN} characters, including {DISTINCT_CHARACTERS_MIN} different ones")
 }
 
 fn prompt(purpose: Purpose) -> Result<Password> {

@@ -39,9 +39,9 @@ impl ObservationPeriod {
         keys: &[PublicKeyHash],
     ) -> Result<Self> {
         let head = match (given, &config.octez_node) {
-            (Some(given), _) => Ok(read_head(given)
-                .await
-                .map_err(|error| ExitError::failed(error.message))?),
+            (Some(given), _) => Ok(read_head(given).await.map_err(|error| {
+                ExitError::failed(format!("{}\nnothing was changed", error.message))
+            })?),
             (None, Some(configured)) => read_head(configured).await.map_err(|error| error.message),
             (None, None) => Err("there is no `octez_node` in node.toml".to_owned()),
         };

@@ -1,10 +1,12 @@
 //! Plans the commands of `key enable`, which give each disabled key an observation period.
 
 use node::config::Config;
+use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::change::plan;
 use rules::command::OperatorCommand;
 use rules::state::EnrolledKey;
+use tezos::ChainId;
 
 use super::observation_period::{Notice, ObservationPeriod};
 use crate::Result;
@@ -31,6 +33,11 @@ impl Resumption {
             return Ok(resumption);
         }
 
+        if let Some(head) = head {
+            keys.iter()
+                .try_for_each(|key| check_signs_on(key, head.chain()))?;
+        }
+
         let hashes = Vec::from_iter(keys.iter().map(|key| key.public_key.hash()));
         let period = ObservationPeriod::fetch(config, node, head, &hashes).await?;
         for (key, hash) in keys.iter().zip(hashes) {
@@ -50,6 +57,18 @@ impl Resumption {
         }
         Ok(resumption)
     }
+}
+
+/// The head of another chain can't start a period, so the key would resume without one.
+fn check_signs_on(key: &EnrolledKey, chain: ChainId) -> Result<()> {
+    if key.policy.chains.first_level(chain).is_some() {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "{} doesn't sign on {chain}. Pass `--head` an octez-node on the key's own chain, which \
+         `quorate key list` shows\nnothing was changed",
+        key.public_key.hash()
+    )))
 }
 
 /// For a key that we believe to be enabled, committing this proves that it really is.

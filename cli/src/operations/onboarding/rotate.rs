@@ -300,8 +300,20 @@ fn objection(new: &[NewKey], baker: &Baker, reports: &KeyReports) -> Option<Stri
     }
 
     new.iter().find_map(|new| {
-        let reason = objection_to_key(&new.key, baker, reports)?;
-        Some(format!("{} {reason}", new.key.hash))
+        let hash = new.key.hash;
+        if let Some(reason) = objection_to_key(&new.key, baker, reports) {
+            return Some(format!("{hash} {reason}"));
+        }
+
+        // A pending key has no attestations yet, so the preflight check can't tell who else has it.
+        let may_be_elsewhere = baker.hashes().contains(&hash) && reports.enrolled(hash).is_none();
+        may_be_elsewhere.then(|| {
+            format!(
+                "{hash} is already registered, so another cluster may have it. To add this machine \
+                 to that cluster, run `quorate invite` there. If no signer has the key, see {}",
+                manual::section("key-rotation", "Enroll keys that are already registered")
+            )
+        })
     })
 }
 
@@ -316,14 +328,6 @@ fn objection_to_key(
     }
     if is_active(key.hash, baker) && enrolled.is_none() {
         return Some("is already in use. To move it into Quorate, run `quorate key add`");
-    }
-    // A pending key has no attestations yet, so the preflight check can't tell who else has it.
-    if baker.hashes().contains(&key.hash) && enrolled.is_none() {
-        return Some(
-            "is already registered, so another cluster may have it. To add this machine to that \
-             cluster, run `quorate invite` there. If no signer has the key, enroll it with \
-             `quorate key add`",
-        );
     }
 
     if key.role == KeyRole::Companion && key.hash.curve() != Curve::Bls12_381 {
