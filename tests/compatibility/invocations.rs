@@ -41,6 +41,7 @@ frozen_scripts! {
     old_signer: "old-signer.sh",
     recovery: "recovery.sh",
     safety_stops: "safety-stops.sh",
+    several_keys: "several-keys.sh",
 }
 
 #[test]
