@@ -86,6 +86,19 @@ async fn enable_refuses_before_it_asks_for_confirmation() {
 }
 
 #[tokio::test]
+async fn enable_warns_before_it_asks_if_the_key_gets_no_observation_period() {
+    let playbook = Playbook::start().await;
+    playbook.succeeds(1, "key disable $KEY").await;
+    playbook
+        .succeeds(1, "key edit $KEY --chain mainnet=5")
+        .await;
+
+    let enable = format!("key enable {}", playbook.bakery.hash);
+    Terminal::on_node(&playbook.bakery.world, 1, &enable)
+        .exits_with(1, "... starts signing immediately ... continue: «no» ...");
+}
+
+#[tokio::test]
 async fn an_octez_node_on_another_chain_cannot_skip_the_observation_period_r49() {
     let playbook = Playbook::start().await;
     playbook.succeeds(1, "key disable $KEY").await;

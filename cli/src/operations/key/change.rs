@@ -309,6 +309,10 @@ impl KeyChange {
             };
 
             let mut cleared = clear().await?;
+            if self.prompt.is_attended() {
+                let (_, resumption) = &cleared;
+                resumption.print_warnings();
+            }
             self.prompt.confirm_despite(&warnings, &question)?;
             // The prompt may have been open for a long time, so look at everything again.
             if self.prompt.is_attended() {

@@ -35,6 +35,7 @@ impl Resumption {
 
         if let Some(head) = head {
             keys.iter()
+                .filter(|key| !key.enabled)
                 .try_for_each(|key| check_signs_on(key, head.chain()))?;
         }
 
@@ -56,6 +57,15 @@ impl Resumption {
                 .extend(plan::commands(key, &policy, enabled));
         }
         Ok(resumption)
+    }
+
+    /// Says which keys would get no period, or one that nobody watches, while the operator can still decline.
+    pub(super) fn print_warnings(&self) {
+        let is_warning = |notice: &&Notice| matches!(notice, Notice::Warning(_));
+        self.notices
+            .iter()
+            .filter(is_warning)
+            .for_each(Notice::print);
     }
 }
 
