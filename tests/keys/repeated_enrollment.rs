@@ -59,7 +59,7 @@ async fn an_enrollment_that_asks_for_something_else_is_not_a_repetition() {
         (format!("--chain {CHAIN}=531"), "level 531"),
         ("--chain mainnet=1".to_owned(), "chains:"),
         ("--any-chain-from 1".to_owned(), "chains:"),
-        ("--head http://127.0.0.1:9".to_owned(), "but not on"),
+        ("--head mainnet=127.0.0.1:9".to_owned(), "but not on"),
         (format!("--watermarks {CHAIN}=540"), "key disable"),
         ("--generation 0".to_owned(), "generation 2 instead of 0"),
     ] {

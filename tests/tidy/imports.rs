@@ -7,13 +7,14 @@ use std::fs;
 use crate::source::{Module, ModulePath, end_to_end_modules, modules, root};
 
 /// A top-level module can import only those after it.
-const CLI_LAYERS: [&str; 10] = [
+const CLI_LAYERS: [&str; 11] = [
     "commands",
     "operations",
     "dev",
     "activation",
     "baker_host",
     "keys_file",
+    "key_policy",
     "recovery",
     "local",
     "migrate",
