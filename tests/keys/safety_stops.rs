@@ -86,16 +86,38 @@ async fn enable_refuses_before_it_asks_for_confirmation() {
 }
 
 #[tokio::test]
-async fn enable_warns_before_it_asks_if_the_key_gets_no_observation_period() {
+async fn enable_warns_before_it_asks_if_nobody_would_watch_the_period() {
     let playbook = Playbook::start().await;
     playbook.succeeds(1, "key disable $KEY").await;
-    playbook
-        .succeeds(1, "key edit $KEY --chain mainnet=5")
-        .await;
+    playbook.bakery.chain.facts().fault = Fault::Restarts;
 
-    let enable = format!("key enable {}", playbook.bakery.hash);
+    let other = MockOctezNode::start(CHAIN, 170);
+    let enable = format!("key enable {} --head {}", playbook.bakery.hash, other.url);
     Terminal::on_node(&playbook.bakery.world, 1, &enable)
-        .exits_with(1, "... starts signing immediately ... continue: «no» ...");
+        .exits_with(1, "... nobody is ... continue: «no» ...");
+}
+
+#[tokio::test]
+async fn a_key_on_an_unmonitored_chain_does_not_resume_without_a_period_r49() {
+    let playbook = Playbook::start().await;
+    playbook.declare("enabled = false");
+    playbook.succeeds(1, APPLY).await;
+
+    let file = playbook.bakery.world.dir().join("keys.toml");
+    let key = &playbook.bakery.key;
+    let on_mainnet = format!("[[key]]\npublic_key = '{key}'\nchains.mainnet = 5\n");
+    fs::write(&file, format!("{on_mainnet}enabled = false")).unwrap();
+    playbook.succeeds(1, APPLY).await;
+
+    fs::write(&file, on_mainnet).unwrap();
+    for command in [APPLY, "key enable $KEY"] {
+        playbook.is_refused(1, command, "doesn't sign on").await;
+    }
+
+    let mainnet = MockOctezNode::start(ChainId::MAINNET, 500);
+    let enable = format!("key enable $KEY --head {}", mainnet.url);
+    let output = playbook.succeeds(1, &enable).await;
+    assert!(output.contains("530"), "{output}");
 }
 
 #[tokio::test]

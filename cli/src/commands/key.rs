@@ -129,8 +129,8 @@ pub(super) enum Command {
     ///
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
     /// for another signer with the same key. This requires the chain head, from `octez_node` in node.toml or
-    /// from `--head`. If a key can't have that period, as on a chain that no octez-node follows, the
-    /// command warns you, and signing resumes at once.
+    /// from `--head`. A key that may sign on any chain can't always have that period. The command then
+    /// warns you, and signing resumes at once.
     ///
     /// With several keys, none is enabled unless all of them can be.
     #[command(after_help = examples::ENABLE)]

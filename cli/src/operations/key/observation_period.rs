@@ -93,27 +93,33 @@ impl ObservationPeriod {
             .collect())
     }
 
-    /// Refuses to enable a key without its period, unless the key couldn't have one here anyway.
+    /// Refuses to enable a key without its period. Only a key for any chain may do without, if it couldn't
+    /// have one anyway.
     pub(super) fn require_head(&self, key: &EnrolledKey) -> Result<()> {
-        let Err(reason) = &self.head else {
-            return Ok(());
-        };
-        let chain = match (self.evidence.chains.keys().next(), &key.policy.chains) {
-            (Some(chain), _) => Some(chain).filter(|chain| can_have_period(key, **chain)),
-            (None, Chains::Listed(levels)) => levels.keys().next(),
-            // A key for any chain, as in `quorate dev`, may not belong to a real one.
-            (None, Chains::Any { .. }) => None,
+        let observed = self.evidence.chains.keys().next().copied();
+        let usable = observed.filter(|chain| can_have_period(key, *chain));
+        let chain = match &key.policy.chains {
+            Chains::Listed(levels) => usable.or_else(|| levels.keys().next().copied()),
+            // Such a key, as in `quorate dev`, may not belong to a real chain.
+            Chains::Any { .. } => usable,
         };
         let Some(chain) = chain else {
             return Ok(());
         };
 
-        let key = key.public_key.hash();
+        let reason = match (&self.head, observed) {
+            (_, Some(other)) if other != chain => {
+                format!("it doesn't sign on {other}, which the octez-node follows")
+            }
+            (Err(reason), _) => format!("the chain head is unknown: {reason}"),
+            (Ok(_), _) => return Ok(()),
+        };
         Err(ExitError::failed(format!(
-            "{key} needs an observation period, because another signer may have used it, but the \
-             chain head is unknown: {reason}.\n\
-             To use a synced octez-node, repeat this command with `--head {chain}=URL`\n\
-             nothing was changed"
+            "{} needs an observation period, because another signer may have used it, but {reason}.\n\
+             To name a synced octez-node, run `quorate key enable` with your keys and \
+             `--head {chain}=URL`\n\
+             nothing was changed",
+            key.public_key.hash()
         )))
     }
 
@@ -180,8 +186,8 @@ impl ObservationPeriod {
 
         Err(ExitError::failed(format!(
             "another signer has used {key}, so it needs an observation period on {chain}, but \
-             {reason}. Once that signer is off for good, start the octez-node, or repeat this \
-             command with `--head {chain}=URL` to use a different one\n\
+             {reason}. Once that signer is off for good, start the octez-node, or name another by \
+             running `quorate key enable` with your keys and `--head {chain}=URL`\n\
              nothing was changed"
         )))
     }

@@ -1,12 +1,10 @@
 //! Plans the commands of `key enable`, which give each disabled key an observation period.
 
 use node::config::Config;
-use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::change::plan;
 use rules::command::OperatorCommand;
 use rules::state::EnrolledKey;
-use tezos::ChainId;
 
 use super::observation_period::{Notice, ObservationPeriod};
 use crate::Result;
@@ -31,12 +29,6 @@ impl Resumption {
         if keys.iter().all(|key| key.enabled) {
             resumption.commands.extend(keys.iter().map(enable_command));
             return Ok(resumption);
-        }
-
-        if let Some(head) = head {
-            keys.iter()
-                .filter(|key| !key.enabled)
-                .try_for_each(|key| check_signs_on(key, head.chain()))?;
         }
 
         let hashes = Vec::from_iter(keys.iter().map(|key| key.public_key.hash()));
@@ -67,18 +59,6 @@ impl Resumption {
             .filter(is_warning)
             .for_each(Notice::print);
     }
-}
-
-/// The head of another chain can't start a period, so the key would resume without one.
-fn check_signs_on(key: &EnrolledKey, chain: ChainId) -> Result<()> {
-    if key.policy.chains.first_level(chain).is_some() {
-        return Ok(());
-    }
-    Err(ExitError::failed(format!(
-        "{} doesn't sign on {chain}. Pass `--head` an octez-node on the key's own chain, which \
-         `quorate key list` shows\nnothing was changed",
-        key.public_key.hash()
-    )))
 }
 
 /// For a key that we believe to be enabled, committing this proves that it really is.
