@@ -82,7 +82,7 @@ async fn enable_refuses_before_it_asks_for_confirmation() {
     Terminal::on_node(&playbook.bakery.world, 1, &stale).exits_with(1, "... refused: ...");
 
     playbook.bakery.chain.facts().fault = Fault::Restarts;
-    Terminal::on_node(&playbook.bakery.world, 1, &enable).exits_with(1, "... `--head ...");
+    Terminal::on_node(&playbook.bakery.world, 1, &enable).exits_with(1, "... --head ...");
 }
 
 #[tokio::test]

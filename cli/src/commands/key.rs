@@ -130,7 +130,8 @@ pub(super) enum Command {
     /// Signing resumes after an observation period of 30 levels, in which Quorate watches the chain
     /// for another signer with the same key. This requires the chain head, from `octez_node` in node.toml or
     /// from `--head`. A key that may sign on any chain can't always have that period. The command then
-    /// warns you, and signing resumes at once.
+    /// warns you, and signing resumes at once. A key that lists several chains waits only on that of the
+    /// octez-node.
     ///
     /// With several keys, none is enabled unless all of them can be.
     #[command(after_help = examples::ENABLE)]

@@ -221,10 +221,7 @@ async fn adjust_first_levels(
         let notices = period.adjust(key, current.as_ref(), chains, declared.enabled)?;
         periods.notices.extend(notices);
 
-        if let Some(mut resumed) =
-            current.filter(|current| declared.enabled && current.is_stopped())
-        {
-            resumed.policy.chains = chains.clone();
+        if let Some(resumed) = current.filter(|current| declared.enabled && current.is_stopped()) {
             periods.head_check = periods
                 .head_check
                 .and_then(|()| period.require_head(&resumed));

@@ -116,8 +116,8 @@ impl ObservationPeriod {
         };
         Err(ExitError::failed(format!(
             "{} needs an observation period, because another signer may have used it, but {reason}.\n\
-             To name a synced octez-node, run `quorate key enable` with your keys and \
-             `--head {chain}=URL`\n\
+             To name a synced octez-node, run `quorate key enable --head {chain}=URL` with the \
+             keys that sign on that chain\n\
              nothing was changed",
             key.public_key.hash()
         )))
@@ -187,7 +187,7 @@ impl ObservationPeriod {
         Err(ExitError::failed(format!(
             "another signer has used {key}, so it needs an observation period on {chain}, but \
              {reason}. Once that signer is off for good, start the octez-node, or name another by \
-             running `quorate key enable` with your keys and `--head {chain}=URL`\n\
+             running `quorate key enable --head {chain}=URL` with the keys that sign on that chain\n\
              nothing was changed"
         )))
     }
