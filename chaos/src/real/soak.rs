@@ -192,9 +192,12 @@ async fn start_cluster(
         chain.stub(&format!("{delegate}/{}_key", key.role), registration);
     }
 
+    // An attestation in the chain would look like another signer's until our baker has started.
+    chain.facts().has_empty_blocks = true;
     context.record_run_start(&keys);
     context.world_mut()?.form_cluster(LONG_LIVED, &keys).await?;
     raise_first_levels(context.world()?, &keys).await?;
+    chain.facts().has_empty_blocks = false;
     context.connect_baker_host().await?;
 
     Baking::start(context, chain)
