@@ -1,11 +1,10 @@
-//! Checks that a slow component costs no more than a dead one.
+//! Checks that a slow component costs at most one level more than a dead one.
 //!
 //! Each seed adds 10 ms to 10 s to a node's uplink, a link between two nodes, a disk or a keystore,
 //! for about a minute regardless of `--seconds`. A schedule fails if:
 //!
-//! - It loses more than one level, and a replay with the component dead doesn't. `--coverage`
-//!   counts all lost levels, and the schedules that are excused because the replay also loses more
-//!   than one.
+//! - It loses at least two levels more than a replay with the component dead. `--coverage` counts
+//!   all lost levels, and the schedules that pass only because the replay loses levels too.
 //! - Apart from rotations, more than four terms begin during the fault, or more than one begins and
 //!   the last of them falls in its final 30 s.
 //! - Fault tolerance doesn't return to one within 90 s after the fault, without `key reload`.
@@ -18,8 +17,8 @@
 //! product's timing draws the network and disk jitter anew, and a seed near the deadline can then
 //! go either way.
 //!
-//! **Invariant:** if the cluster would meet the baker's deadline with one component dead, it also
-//! meets it with that component slow, after at most one lost level, and leadership settles.
+//! **Invariant:** with one component slow, the baker loses at most one level more than with that
+//! component dead, and leadership settles.
 
 mod baker;
 mod balancer;
@@ -355,7 +354,7 @@ impl Trial {
 
         let lost_if_dead = levels_lost_if_dead(self.world.plan.seed, *fault)
             .ok_or("levels were lost, and the replay with a dead component failed")?;
-        if lost_if_dead > LOST_LEVELS_MAX {
+        if lost.saturating_sub(lost_if_dead) <= LOST_LEVELS_MAX {
             self.world
                 .coverage
                 .count("slow: a dead component also loses levels");

@@ -47,7 +47,7 @@ pub enum Theme {
     Devices,
     /// All faults, with two or three bakers that follow Tenderbake's locking rules.
     Bakers,
-    /// One component is slow for a minute, which must be no worse than if it had failed.
+    /// One component is slow for a minute, which may cost one level more than its failure would.
     Slow,
     /// All faults, with a random combination of features.
     Combined,
