@@ -192,7 +192,7 @@ async fn start_cluster(
         chain.stub(&format!("{delegate}/{}_key", key.role), registration);
     }
 
-    // An attestation in the chain would look like another signer's until our baker has started.
+    // While the keys are being enrolled, an attestation in the chain would look like another signer's.
     chain.facts().has_empty_blocks = true;
     context.record_run_start(&keys);
     context.world_mut()?.form_cluster(LONG_LIVED, &keys).await?;
