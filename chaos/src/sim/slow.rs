@@ -9,9 +9,9 @@
 //!   the last of them falls in its final 30 s.
 //! - Fault tolerance doesn't return to one within 90 s after the fault, without `key reload`.
 //!
-//! The first seeds are the fixed cases in `case`, which no replay can excuse. Of the others, one in
-//! five has an intermittent fault instead. Such a schedule must be safe and must recover, but its
-//! lost levels are only counted.
+//! The first seeds are the fixed cases in `case`, which may lose at most one level, whatever a dead
+//! component would cost. Of the others, one in five has an intermittent fault instead. Such a
+//! schedule must be safe and must recover, but its lost levels are only counted.
 //!
 //! A difference of a few lost levels between two runs of 1,000 seeds is noise. Any change to the
 //! product's timing draws the network and disk jitter anew, and a seed near the deadline can then
@@ -53,6 +53,7 @@ use crate::baker::{LEVEL_TIME, Step};
 const SETTLED_PERIOD: Duration = Duration::from_secs(30);
 /// How soon after a fault the cluster must tolerate another failure.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
+/// The levels that a fixed case may lose, and that a drawn fault may lose beyond its replay.
 const LOST_LEVELS_MAX: usize = 1;
 /// Allows for a split vote, a voting-only node that wins and hands over, and a move toward the
 /// baker.
