@@ -36,7 +36,7 @@ diagnose() {
 	set +e
 	kubectl get pods --output wide
 	kubectl logs --selector app=quorate --prefix --tail 10
-	kubectl logs "$baker" --timestamps | grep -v edsig | tail
+	kubectl logs "$baker" --all-containers --ignore-errors --timestamps | grep -v edsig | tail
 	tail -n 30 test.log
 }
 

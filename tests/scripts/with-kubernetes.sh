@@ -36,7 +36,8 @@ build_busybox_image() (
 	cp "$(command -v busybox)" bin
 	for tool in grep sed sh sleep timeout wget; do ln -s busybox bin/$tool; done
 	cp /usr/sbin/haproxy bin
-	ldd bin/haproxy | grep -o '/[^ ]*' | xargs cp --parents --target-directory .
+	# Without its cache, the loader would miss any library outside the default directories.
+	ldd bin/haproxy | grep -o '/[^ ]*' | xargs cp --parents --target-directory . /etc/ld.so.cache
 	tar -cf layer.tar ./*/
 	cat >config.json <<-END
 		{"architecture": "$(dpkg --print-architecture)", "os": "linux",
