@@ -1,9 +1,9 @@
 //! The automatic signature mode.
 
-use rules::command::{AUTO_MODE_FORMAT, Action, ApplyOutcome, OperatorCommand, Refusal};
+use rules::command::{AUTO_MODE_FORMAT, Action, ApplyOutcome, Edit, OperatorCommand, Refusal};
 use rules::state::SignatureMode::{self, Auto, Deterministic, Recorded};
 
-use crate::requests::{Cluster, block, enrollment, hash, level_round, message};
+use crate::requests::{Cluster, block, enrollment, enrollment_with, hash, level_round, message};
 
 fn enrolled(mode: SignatureMode) -> Cluster {
     let mut enrollment = enrollment();
@@ -29,6 +29,24 @@ fn granted(signatures: SignatureMode) -> ApplyOutcome {
         digest: message(1),
         signatures,
     }
+}
+
+#[test]
+fn the_automatic_mode_needs_format_4_r36() {
+    let too_early = ApplyOutcome::Refused(Refusal::FormatNotAgreed {
+        format: 4,
+        agreed: 1,
+    });
+
+    let automatic = enrollment_with(|policy| policy.signatures = Auto);
+    let enroll = OperatorCommand::Enroll(Box::new(automatic));
+    assert_eq!(Cluster::empty().command(enroll), too_early);
+
+    let edit = Edit {
+        signatures: Some(Auto),
+        ..Edit::default()
+    };
+    assert_eq!(Cluster::with_key(enrollment()).edit(edit), too_early);
 }
 
 #[test]

@@ -39,6 +39,29 @@ fn a_new_key_defaults_to_the_consensus_messages_of_its_role() {
 }
 
 #[test]
+fn a_placeholder_keeps_no_permission() {
+    let unprivileged = enrollment().policy;
+    let privileged = Policy {
+        operations: [OperationName::Ballot].into(),
+        ballots: [Ballot::Pass].into(),
+        ..unprivileged.clone()
+    };
+    let placeholder = Policy {
+        kinds: [].into(),
+        authorized_keys: vec![key()],
+        ..unprivileged
+    };
+    assert_eq!(privileged.to_placeholder(&key()), placeholder);
+}
+
+#[test]
+fn a_role_is_printed_with_the_name_that_files_use() {
+    for role in [KeyRole::Baker, KeyRole::Consensus, KeyRole::Companion] {
+        assert_eq!(serde_json::to_value(role).unwrap(), role.name());
+    }
+}
+
+#[test]
 fn a_logged_command_says_what_it_changes() {
     let key = hash();
     let command = OperatorCommand::RaiseWatermark {

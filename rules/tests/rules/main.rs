@@ -14,6 +14,7 @@ mod bakers;
 mod changes;
 mod commands;
 mod first_levels;
+mod health;
 mod history;
 mod ids;
 mod lost_clusters;

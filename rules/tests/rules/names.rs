@@ -122,6 +122,17 @@ fn a_version_contains_only_semver_characters() {
 }
 
 #[test]
+fn versions_are_supported_in_numeric_order_from_the_oldest_on() {
+    let is_supported = |text: &str| text.parse::<Version>().unwrap().is_supported();
+    assert!(Version::oldest_supported().is_supported());
+    assert!(Version::current().is_supported());
+    assert!(is_supported("100.0.0"));
+    // As text, this would sort after 0.13.0.
+    assert!(!is_supported("0.9.0"));
+    assert!(!is_supported("unknown"));
+}
+
+#[test]
 fn a_fingerprint_is_printed_with_its_prefix_and_parsed_with_or_without_it() {
     let fingerprint = Fingerprint([0xab; 32]);
     let digits = "ab".repeat(32);
