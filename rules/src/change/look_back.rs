@@ -163,6 +163,3 @@ pub fn plan_pause(key: &EnrolledKey, chain: ChainId, requested: Option<Level>) -
         },
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -17,6 +17,7 @@ mod first_levels;
 mod health;
 mod history;
 mod ids;
+mod look_back;
 mod lost_clusters;
 mod names;
 mod nodes;

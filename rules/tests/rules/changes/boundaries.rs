@@ -399,4 +399,17 @@ fn merged_chain_views_keep_the_latest_of_each_fact() {
     merged.merge(view(105, 95));
     assert_eq!(merged.head, Head::Current(level(105)));
     assert_eq!(merged.attested[&hash()], level_round(99, 0));
+
+    merged.merge(ChainView::default());
+    assert!(merged.has_recent_blocks);
+}
+
+#[test]
+fn a_running_key_attributes_only_the_ten_levels_up_to_its_first_level_to_another_signer() {
+    let cluster = cluster_on(listed(&[(CHAIN, 100)]));
+    let key = &cluster.state.keys[&hash()];
+    for (at, expected) in [(90, false), (91, true), (100, true), (101, false)] {
+        let is_foreign = handover::is_from_other_signer(key, CHAIN, level(at));
+        assert_eq!(is_foreign, expected, "level {at}");
+    }
 }

@@ -1,29 +1,22 @@
-use tezos::{LevelRound, Round};
+//! Tests which levels a block must have evidence for, and how a pause is planned.
 
-use super::*;
-use crate::state::{Chains, HighWatermark, WatermarkState};
+use rules::change::look_back::{Gap, Pause, plan_pause};
+use rules::command::{Edit, OperatorCommand};
+use rules::state::{Chains, EnrolledKey, HighWatermark, KeyRole, WatermarkState};
+use tezos::{Digest, Kind, Level, LevelRound, Round};
 
-const CHAIN: ChainId = ChainId::MAINNET;
-
-fn other_chain() -> ChainId {
-    "NetXnHfVqm9iesp".parse().unwrap()
-}
-
-fn level(level: u32) -> Level {
-    Level::new(level).unwrap()
-}
+use crate::requests::{CHAIN, OTHER_CHAIN, key, level};
 
 fn listed(first_level: u32) -> Chains {
-    Chains::Listed([(CHAIN, level(first_level)), (other_chain(), level(7))].into())
+    Chains::Listed([(CHAIN, level(first_level)), (OTHER_CHAIN, level(7))].into())
 }
 
 fn key_on(chains: Chains) -> EnrolledKey {
-    let public_key = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
     let policy = Edit::default().into_new_policy(chains);
     EnrolledKey {
         enabled: true,
         generation: 5,
-        ..EnrolledKey::new(public_key.parse().unwrap(), policy, 0)
+        ..EnrolledKey::new(key(), policy, 0)
     }
 }
 
@@ -102,7 +95,7 @@ fn a_pause_raises_one_first_level_to_thirty_above_the_highest_request() {
     key.watermarks = [
         ((CHAIN, Kind::Attestation), granted(402)),
         ((CHAIN, Kind::Block), granted(403)),
-        ((other_chain(), Kind::Block), granted(9000)),
+        ((OTHER_CHAIN, Kind::Block), granted(9000)),
     ]
     .into();
 
@@ -134,6 +127,6 @@ fn a_key_cannot_be_paused_if_other_chains_share_its_first_level() {
     });
     assert!(plan_pause(&key, CHAIN, Some(level(400))).is_some());
 
-    key.watermarks = [((other_chain(), Kind::Block), granted(9))].into();
+    key.watermarks = [((OTHER_CHAIN, Kind::Block), granted(9))].into();
     assert_eq!(plan_pause(&key, CHAIN, Some(level(400))), None);
 }
