@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use rustix::process::Pid;
 use test_kit::device::{Device, DeviceFault, Model};
 use test_kit::wait_for_blocking;
 use tezos::SecretKey;
@@ -46,6 +47,11 @@ fn while_baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
     missed.into_inner()
 }
 
+fn is_frozen(node: Pid) -> bool {
+    let status = format!("/proc/{}/status", node.as_raw_nonzero());
+    fs::read_to_string(status).unwrap().contains("State:\tT")
+}
+
 #[test]
 fn a_drill_passes_and_check_says_when() {
     let site = Site::of_three();
@@ -85,15 +91,14 @@ fn a_drill_fails_if_the_baker_reaches_no_other_node() {
 fn node_resumes_after_the_drill_command_is_killed() {
     test_kit::need("pkill");
     let site = Site::of_three();
-    let status = format!("/proc/{}/status", site.pid(2).as_raw_nonzero());
-    let is_frozen = || fs::read_to_string(&status).unwrap().contains("State:\tT");
+    let node = site.pid(2);
 
     while_baking(&site, vec![1, 3], || {
         for signal in ["INT", "KILL"] {
             site.wait_for_fault_tolerance(2, 1);
             let drill = site.run(2, "drill --yes").play("... paused.");
             let start = Instant::now();
-            wait_for_blocking("the node to freeze", PATIENCE, is_frozen).unwrap();
+            wait_for_blocking("the node to freeze", PATIENCE, || is_frozen(node)).unwrap();
 
             let pkill = test_kit::command("pkill")
                 .args(["--signal", signal, "-P", &drill.id().to_string()])
@@ -106,7 +111,7 @@ fn node_resumes_after_the_drill_command_is_killed() {
             wait_for_blocking(
                 &format!("the node to resume after SIG{signal}"),
                 limit,
-                || !is_frozen(),
+                || !is_frozen(node),
             )
             .unwrap();
         }
@@ -136,6 +141,7 @@ fn site_with_devices() -> (Site, [Arc<Device>; 2]) {
 #[ignore = "in test-rest"]
 fn a_drill_waits_until_a_slow_attestation_is_delivered() {
     let (site, devices) = site_with_devices();
+    let node = site.pid(1);
     assert!(site.signs(1, 8_012_371));
     for device in &devices {
         device.state().delay = Duration::from_millis(800);
@@ -143,10 +149,13 @@ fn a_drill_waits_until_a_slow_attestation_is_delivered() {
 
     let drill = site.run(1, "drill --yes").play("... next attestation.");
     thread::sleep(Duration::from_millis(500));
-    assert!(
-        site.attests(1, 8_012_372),
-        "the node was frozen before it replied"
-    );
+    assert!(site.signs(1, 8_012_372));
+
+    // A node that was frozen too early replies only after the drill, and isn't frozen again.
+    wait_for_blocking("the node to freeze after its reply", PATIENCE, || {
+        is_frozen(node)
+    })
+    .unwrap();
     drill.play("... n1 is paused.").press_ctrl_c();
 }
 
