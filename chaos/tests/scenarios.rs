@@ -40,6 +40,20 @@ const IN_ALL: &str = "in test-all";
 /// The only scenario that `make test` runs.
 const QUICK_SCENARIO: &str = "power cut of all three";
 
+/// The scenarios that `make test-rest` runs. Each keeps a core busy, so CI has time only for a
+/// sample of the kinds of fault. The others are in `make test-all`.
+const SAMPLED_SCENARIOS: [&str; 9] = [
+    "power cut of the leader",
+    "power cut during a snapshot",
+    "failed fsync",
+    "full disk",
+    "one lying disk",
+    "partial partition behind HAProxy",
+    "data directory restored from an older copy",
+    "wall clocks jump and drift",
+    "leader paused for 5 s",
+];
+
 /// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random
 /// steps.
 const OPERATOR_RUNS: [(&str, &str); 12] = [
@@ -115,10 +129,12 @@ fn main() -> ExitCode {
     }
     scenarios.extend(OPERATOR_RUNS.map(|(name, steps)| Scenario::operator(name, steps)));
 
-    assert!(
-        chaos::real::catalog().any(|(name, _)| name == QUICK_SCENARIO),
-        "there is no scenario {QUICK_SCENARIO:?}"
-    );
+    for chosen in SAMPLED_SCENARIOS.into_iter().chain([QUICK_SCENARIO]) {
+        assert!(
+            chaos::real::catalog().any(|(name, _)| name == chosen),
+            "there is no scenario {chosen:?}"
+        );
+    }
 
     // `run-tests` reads the ignore reasons with `--bench`, which runs no test. Unlike Rust's own
     // harness, this one would omit them.
@@ -148,7 +164,11 @@ impl Scenario {
         let mut command = quorate_chaos();
         command.args(["run", "--seed", SCENARIO_SEED, "--only", name]);
 
-        let suite = (name != QUICK_SCENARIO).then(|| IN_REST.to_owned());
+        let suite = match name {
+            QUICK_SCENARIO => None,
+            _ if SAMPLED_SCENARIOS.contains(&name) => Some(IN_REST.to_owned()),
+            _ => Some(IN_ALL.to_owned()),
+        };
         let needs = (!needs.is_empty()).then(|| format!("needs {}", needs.join(", ")));
         let reasons: Vec<_> = suite.into_iter().chain(needs).collect();
         Self {

@@ -69,7 +69,7 @@ fn extend_log(directory: &Path) {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs FUSE"]
+#[ignore = "in test-all; needs FUSE"]
 async fn power_cut_that_drops_writes_loses_nothing_acknowledged_r5() {
     cut_at_every_operation(Survival::Drop).await;
 }
@@ -81,7 +81,7 @@ async fn power_cut_that_keeps_random_writes_loses_nothing_acknowledged_r5() {
 }
 
 #[tokio::test]
-#[ignore = "in test-rest; needs FUSE"]
+#[ignore = "in test-all; needs FUSE"]
 async fn power_cut_that_tears_a_write_loses_nothing_acknowledged_r5() {
     cut_at_every_operation(Survival::Torn).await;
 }
