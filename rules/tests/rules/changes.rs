@@ -14,6 +14,7 @@ mod examples;
 mod plans;
 mod properties;
 mod records;
+mod recovery;
 mod steps;
 mod world;
 

@@ -49,13 +49,17 @@ fn the_last_ten_levels_of_an_outage_or_an_observation_period_count() {
         ("new key", 100, 0, 100, 90..100),
         ("new key with rare rights", 100, 0, 105, 95..105),
         ("migration without a period", 100, 100, 100, 0..0),
+        ("short outage after a migration", 100, 100, 128, 0..0),
         ("pause", 430, 401, 430, 420..430),
         ("pause that was committed late", 430, 420, 430, 420..430),
         ("first level raised a little", 430, 421, 430, 0..0),
         ("signed as a period began", 422, 101, 400, 395..400),
         ("signed before a period", 430, 101, 400, 0..0),
+        ("signed at the first watched level", 430, 101, 403, 0..0),
     ] {
         let gap = gap_before(&key_on(listed(first_level)), skipped_from, at);
+        assert_eq!(gap.is_none(), expected.is_empty(), "{case}: {gap:?}");
+
         let levels = gap.into_iter().flat_map(Gap::levels);
         assert!(levels.eq(expected.map(level)), "{case}: {gap:?}");
     }
