@@ -39,7 +39,7 @@ fn a_new_key_defaults_to_the_consensus_messages_of_its_role() {
 }
 
 #[test]
-fn a_placeholder_keeps_no_permission() {
+fn a_placeholder_has_no_permissions() {
     let unprivileged = enrollment().policy;
     let privileged = Policy {
         operations: [OperationName::Ballot].into(),

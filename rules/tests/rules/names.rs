@@ -122,7 +122,7 @@ fn a_version_contains_only_semver_characters() {
 }
 
 #[test]
-fn versions_are_supported_in_numeric_order_from_the_oldest_on() {
+fn version_support_compares_numbers_rather_than_text() {
     let is_supported = |text: &str| text.parse::<Version>().unwrap().is_supported();
     assert!(Version::oldest_supported().is_supported());
     assert!(Version::current().is_supported());

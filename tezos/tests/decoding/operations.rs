@@ -1,7 +1,7 @@
 //! Tests how generic operations are classified, and that an error names the invalid field.
 
 use tezos::message::{DecodeError, PROTOCOLS, SignableMessage};
-use tezos::{Curve, SecretKey};
+use tezos::{Curve, Mutez, SecretKey};
 
 const SOURCE: [u8; 21] = [1; 21];
 const FEE_AND_LIMITS: [u8; 4] = [1, 2, 3, 4];
@@ -65,6 +65,17 @@ fn every_other_operation_is_refused_with_its_tag() {
         "operation tag 109 is origination, which Quorate does not sign"
     );
     assert_eq!(operation(&[]).unwrap_err(), DecodeError::NoContent);
+}
+
+#[test]
+fn the_fee_of_a_batch_is_the_sum_of_its_fees() {
+    let delegation = |fee: u8| [&[110][..], &SOURCE, &[fee, 2, 3, 4], &[0]].concat();
+
+    let decoded = operation(&[&delegation(100), &delegation(23)]).unwrap();
+    let SignableMessage::Operation(batch) = decoded else {
+        panic!("{decoded:?}")
+    };
+    assert_eq!(batch.total_fee(), Mutez(123));
 }
 
 #[test]

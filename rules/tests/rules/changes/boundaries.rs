@@ -56,7 +56,7 @@ pub(super) fn alarm() -> StopRecord {
     record
 }
 
-fn intent(resume: Resume) -> Intent {
+pub(super) fn intent(resume: Resume) -> Intent {
     Intent {
         has_passed_preflight: true,
         resume,
@@ -78,7 +78,7 @@ pub(super) fn enable(generation: u64) -> OperatorCommand {
     }
 }
 
-fn effect_of(cluster: &Cluster, command: OperatorCommand) -> Effect {
+pub(super) fn effect_of(cluster: &Cluster, command: OperatorCommand) -> Effect {
     rehearse(&cluster.state, &[command]).unwrap().remove(0)
 }
 

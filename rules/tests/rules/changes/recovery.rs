@@ -5,7 +5,7 @@ use rules::change::{Evidence, Intent, Objection, Resume, rehearse, review};
 use rules::command::{ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use tezos::Kind;
 
-use super::boundaries::enable;
+use super::boundaries::{chain_at, effect_of, enable, intent};
 use super::examples::{cluster_on, effect_of_edit};
 use crate::requests::{CHAIN, Cluster, OTHER_CHAIN, enrollment_with, hash, import, level, listed};
 
@@ -38,13 +38,8 @@ fn interrupted_after(command_count: usize) -> Cluster {
 }
 
 fn objections_to(cluster: &Cluster, command: OperatorCommand, resume: Resume) -> Vec<Objection> {
-    let intent = Intent {
-        has_passed_preflight: true,
-        resume,
-        ..Intent::default()
-    };
-    let effect = rehearse(&cluster.state, &[command]).unwrap().remove(0);
-    review(&effect, intent, &Evidence::default())
+    let effect = effect_of(cluster, command);
+    review(&effect, intent(resume), &Evidence::default())
 }
 
 fn enroll_again(cluster: &Cluster) -> OperatorCommand {
@@ -72,13 +67,15 @@ fn a_recovery_restores_a_key_with_the_watermarks_of_its_former_chains_r39() {
 
 #[test]
 fn a_resumed_recovery_does_not_lower_the_first_level_r39() {
-    let mut cluster = interrupted_after(1);
-    let commands = recovered_key(50, true).commands(cluster.state.keys.get(&hash()));
-    commit(&mut cluster, commands);
+    let cluster = interrupted_after(1);
+    let placeholder = cluster.state.keys.get(&hash());
 
-    let key = &cluster.state.keys[&hash()];
-    assert!(!key.is_stopped());
-    assert_eq!(key.policy.chains, listed(&[(CHAIN, 100)]));
+    for enabled in [true, false] {
+        assert_eq!(
+            recovered_key(50, enabled).commands(placeholder),
+            recovered_key(100, enabled).commands(placeholder)
+        );
+    }
 }
 
 #[test]
@@ -129,5 +126,21 @@ fn an_unexplained_stop_is_blamed_on_a_recovery_only_for_a_placeholder_r49() {
     ] {
         let objections = objections_to(&cluster, enroll_again(&cluster), Resume::Never);
         assert_eq!(objections, [expected]);
+    }
+}
+
+#[test]
+fn a_new_key_can_start_far_above_the_head_only_if_it_is_stopped_r49() {
+    let far_ahead = Objection::FarAhead {
+        chain: CHAIN,
+        level: level(999),
+        head: level(100),
+    };
+
+    for (enabled, expected) in [(true, Some(far_ahead)), (false, None)] {
+        let commands = recovered_key(1000, enabled).commands(None);
+        let effects = rehearse(&Cluster::empty().state, &commands).unwrap();
+        let objections = review(&effects[0], intent(Resume::Never), &chain_at(100, None));
+        assert_eq!(objections, expected.as_slice(), "enabled: {enabled}");
     }
 }
