@@ -42,12 +42,14 @@ const QUICK_SCENARIO: &str = "power cut of all three";
 
 /// The scenarios that `make test-rest` runs. Each keeps a core busy, so CI has time only for a
 /// sample of the kinds of fault. The others are in `make test-all`.
-const SAMPLED_SCENARIOS: [&str; 9] = [
+const SAMPLED_SCENARIOS: [&str; 10] = [
     "power cut of the leader",
     "power cut during a snapshot",
     "failed fsync",
     "full disk",
     "one lying disk",
+    // The only one that expects a violation, so it shows that the checker can see one.
+    "two lying disks",
     "partial partition behind HAProxy",
     "data directory restored from an older copy",
     "wall clocks jump and drift",
