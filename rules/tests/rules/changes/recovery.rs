@@ -130,7 +130,7 @@ fn an_unexplained_stop_is_blamed_on_a_recovery_only_for_a_placeholder_r49() {
 }
 
 #[test]
-fn a_new_key_can_start_far_above_the_head_only_if_it_is_stopped_r49() {
+fn only_a_stopped_key_can_bring_a_watermark_far_above_the_head_r49() {
     let far_ahead = Objection::FarAhead {
         chain: CHAIN,
         level: level(999),
@@ -138,8 +138,10 @@ fn a_new_key_can_start_far_above_the_head_only_if_it_is_stopped_r49() {
     };
 
     for (enabled, expected) in [(true, Some(far_ahead)), (false, None)] {
-        let commands = recovered_key(1000, enabled).commands(None);
-        let effects = rehearse(&Cluster::empty().state, &commands).unwrap();
+        let mut recovered = recovered_key(1000, enabled);
+        recovered.enrollment.imports = vec![import(999, None)];
+
+        let effects = rehearse(&Cluster::empty().state, &recovered.commands(None)).unwrap();
         let objections = review(&effects[0], intent(Resume::Never), &chain_at(100, None));
         assert_eq!(objections, expected.as_slice(), "enabled: {enabled}");
     }
