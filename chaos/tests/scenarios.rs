@@ -48,7 +48,7 @@ const SAMPLED_SCENARIOS: [&str; 10] = [
     "failed fsync",
     "full disk",
     "one lying disk",
-    // The only one that expects a violation, so it shows that the checker can see one.
+    // No other scenario expects a violation, so this one proves that the checker can detect it.
     "two lying disks",
     "partial partition behind HAProxy",
     "data directory restored from an older copy",

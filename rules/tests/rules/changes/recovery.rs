@@ -67,14 +67,18 @@ fn a_recovery_restores_a_key_with_the_watermarks_of_its_former_chains_r39() {
 
 #[test]
 fn a_resumed_recovery_does_not_lower_the_first_level_r39() {
-    let cluster = interrupted_after(1);
-    let placeholder = cluster.state.keys.get(&hash());
-
     for enabled in [true, false] {
-        assert_eq!(
-            recovered_key(50, enabled).commands(placeholder),
-            recovered_key(100, enabled).commands(placeholder)
-        );
+        let mut cluster = interrupted_after(1);
+        let placeholder = cluster.state.keys.get(&hash());
+        let commands = recovered_key(50, enabled).commands(placeholder);
+        assert_eq!(commands, recovered_key(100, enabled).commands(placeholder));
+
+        commit(&mut cluster, commands);
+
+        let key = &cluster.state.keys[&hash()];
+        assert!(!key.is_placeholder());
+        assert_eq!(key.enabled, enabled);
+        assert_eq!(key.policy.chains, listed(&[(CHAIN, 100)]));
     }
 }
 
@@ -130,7 +134,7 @@ fn an_unexplained_stop_is_blamed_on_a_recovery_only_for_a_placeholder_r49() {
 }
 
 #[test]
-fn only_a_stopped_key_can_bring_a_watermark_far_above_the_head_r49() {
+fn a_key_that_is_enrolled_stopped_can_bring_a_watermark_far_above_the_head_r49() {
     let far_ahead = Objection::FarAhead {
         chain: CHAIN,
         level: level(999),
