@@ -11,7 +11,7 @@ CHAOS := $(TARGET)/debug/quorate-chaos
 CHAOS_OUT := $(TARGET)/chaos
 SEED ?= 1
 COUNT ?= 200
-# How many schedules may run until a mutant must be noticed.
+# How many schedules to run for each mutant. With 40 or fewer, the search stops at the first one that catches it.
 SEEDS ?= 100
 FOR ?= 1h
 # `make chaos` writes this page up to the heading of the soak test, and `make chaos-long SOAK=yes` writes the rest.
